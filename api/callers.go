@@ -239,7 +239,7 @@ func (s *Server) actOnBehalf(c endpoint.Caller, account string) (endpoint.Caller
 		if err == nil && a != nil && !a.IsMailbox() { // a converted account may still have a referral
 			partner, err = s.deps.Users.Users().PartnerOf(login, a.Created)
 		}
-		if err != nil && mail.KindOf(err) != mail.Broken {
+		if endpoint.IsFatal(err) {
 			return c, mail.Fail(mail.Unavailable, "cannot look up this customer's partner at the moment")
 		}
 		if partner != c.Partner {

@@ -185,7 +185,7 @@ func TestAPanicEndsOneCall(t *testing.T) {
 	fx := newFixture(t)
 	mux := http.NewServeMux()
 	a := humago.New(mux, huma.Config{OpenAPI: &huma.OpenAPI{}, Formats: huma.DefaultFormats})
-	endpoint.Register(a, endpoint.Operation("GET", "/bug", "x", "bug", "", endpoint.ScopeRead), func(context.Context, *struct{}) (*struct{}, error) { panic("bug") })
+	endpoint.NewGroup(a, "x").Handle("GET", "/bug", "bug", "", func(context.Context, *struct{}) (*struct{}, error) { panic("bug") })
 	code, text := serveRequest(fx.server.wrapHandler("tcp", mux), "GET", wire.Prefix+"/bug", "")
 	if code != 500 || !strings.Contains(text, "internal error") {
 		t.Fatal(code, text)

@@ -44,18 +44,17 @@ type Handler struct {
 
 // RegisterAccounts adds the account endpoints to the API.
 func (h *Handler) RegisterAccounts(a huma.API) {
-	const tag = "accounts"
-	endpoint.Register(a, endpoint.ForPartner(endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/accounts", tag, "list-accounts", "List accounts, as JSON lines of Account", endpoint.ScopeRead))), h.listAccounts)
-	addOp := endpoint.Operation("POST", "/accounts", tag, "add-account", "Add an account", endpoint.ScopeAdmin)
-	addOp.DefaultStatus = 201
-	endpoint.Register(a, addOp, h.addAccount)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}", tag, "get-account", "Get an account with its domains and usage", endpoint.ScopeRead)), h.getAccount)
-	endpoint.Register(a, endpoint.Operation("PUT", "/accounts/{login}", tag, "put-account", "Add or replace an account", endpoint.ScopeAdmin), h.putAccount)
-	patchOp := endpoint.Operation("PATCH", "/accounts/{login}", tag, "set-account", "Update fields of an account", endpoint.ScopeAdmin)
-	endpoint.Register(a, forRaisingQuota(patchOp), h.PatchAccount)
-	endpoint.Register(a, endpoint.Operation("DELETE", "/accounts/{login}", tag, "remove-account", "Remove an account that has no domains or mail", endpoint.ScopeAdmin), h.removeAccount)
-	endpoint.Register(a, endpoint.Operation("GET", "/accounts/{login}/removal", tag, "preview-account-removal",
-		"List what prevents the removal of an account, with the commands that clear it", endpoint.ScopeRead), h.previewRemoval)
+	g := endpoint.NewGroup(a, "accounts")
+	g.ForAccount(endpoint.ByCaller).ForPartner().WithReadScope().Handle("GET", "/accounts", "list-accounts",
+		"List accounts, as JSON lines of Account", h.listAccounts)
+	g.WithStatus(201).Handle("POST", "/accounts", "add-account", "Add an account", h.addAccount)
+	g.ForAccount(endpoint.ByLogin).WithReadScope().Handle("GET", "/accounts/{login}", "get-account",
+		"Get an account with its domains and usage", h.getAccount)
+	g.Handle("PUT", "/accounts/{login}", "put-account", "Add or replace an account", h.putAccount)
+	g.PartlyForSupport().WithNote(quotaNote).Handle("PATCH", "/accounts/{login}", "set-account", "Update fields of an account", h.PatchAccount)
+	g.Handle("DELETE", "/accounts/{login}", "remove-account", "Remove an account that has no domains or mail", h.removeAccount)
+	g.WithReadScope().Handle("GET", "/accounts/{login}/removal", "preview-account-removal",
+		"List what prevents the removal of an account, with the commands that clear it", h.previewRemoval)
 	h.registerOutageNotice(a)
 }
 
@@ -92,7 +91,7 @@ func (h *Handler) getAccount(ctx context.Context, in *endpoint.LoginPath) (*endp
 	}
 	if endpoint.CallerOf(ctx).Account == "" { // the other cluster's address is not for customers
 		d, err := move.Reader{R: dir.R}.Describe(login)
-		if err != nil && mail.KindOf(err) != mail.Broken {
+		if endpoint.IsFatal(err) {
 			return nil, err
 		}
 		out.Move = d.Text
@@ -100,7 +99,7 @@ func (h *Handler) getAccount(ctx context.Context, in *endpoint.LoginPath) (*endp
 	if h.UserStore != nil {
 		totp, err := identity.LookupTOTP(h.UserStore.Users(), users.AccountPrincipal(login), acct.Created)
 		partner, perr := h.UserStore.Users().PartnerOf(login, acct.Created)
-		if err = errors.Join(err, perr); err != nil && mail.KindOf(err) != mail.Broken {
+		if err = errors.Join(err, perr); endpoint.IsFatal(err) {
 			return nil, err
 		}
 		out.Factor, out.Partner = totp != nil, partner

@@ -23,8 +23,10 @@ type AuditHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *AuditHandler) Register(a huma.API) {
-	endpoint.Register(a, endpoint.Operation("GET", "/audit", "audit", "list-audit", "List the audit log, as JSON lines of AuditRecord", endpoint.ScopeRead), h.listAudit)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/trail", "accounts", "get-trail", "Get an account's audit log of changes and views, newest first; use next to page back", endpoint.ScopeRead)), h.getAccountAudit)
+	g := endpoint.NewGroup(a, "audit")
+	g.WithReadScope().Handle("GET", "/audit", "list-audit", "List the audit log, as JSON lines of AuditRecord", h.listAudit)
+	g.WithTag("accounts").ForAccount(endpoint.ByLogin).WithReadScope().Handle("GET", "/accounts/{login}/trail", "get-trail",
+		"Get an account's audit log of changes and views, newest first; use next to page back", h.getAccountAudit)
 }
 
 func (h *AuditHandler) listAudit(_ context.Context, in *struct {
@@ -123,7 +125,7 @@ func (h *AuditHandler) getAccountAudit(ctx context.Context, in *struct {
 		return nil, err
 	}
 	page, err := h.Node.Directory().AccountAuditPage(acct, in.After, min(in.Limit, maxAuditPage))
-	if err != nil && mail.KindOf(err) != mail.Broken { // return the records that are not corrupt
+	if endpoint.IsFatal(err) { // return the records that are not corrupt
 		return nil, err
 	}
 	out := wire.AuditPage{Records: []wire.AuditRecord{}, Next: page.Next, Since: page.Since.Std()}

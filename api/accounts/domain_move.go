@@ -91,8 +91,8 @@ func (h *DomainHandler) moveQueued(ctx context.Context, domain mail.Domain, owne
 		err = scanErr
 	}
 	if err != nil {
-		return nil, &mail.Error{Kind: mail.KindOf(err),
-			Err: fmt.Errorf("domain %s belongs to account %s, but moving its queued mail stopped after %d messages: %w; repeat the request to move the rest", domain, owner, total.Moved, err)}
+		return nil, mail.Failf(mail.KindOf(err), "domain %s belongs to account %s, but moving its queued mail stopped after %d messages: %w; "+
+			"repeat the request to move the rest", domain, owner, total.Moved, err)
 	}
 	return &total, nil
 }

@@ -32,16 +32,16 @@ type DomainHandler struct {
 
 // RegisterDomains adds the domain endpoints to the API.
 func (h *DomainHandler) RegisterDomains(a huma.API) {
-	const tag = "domains"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/domains", tag, "list-domains", "List all domains or an account's domains, as JSON lines of Domain", endpoint.ScopeRead)), h.listDomains)
-	addOp := endpoint.Operation("POST", "/domains", tag, "add-domain", "Add a domain", endpoint.ScopeAdmin)
-	addOp.DefaultStatus = 201
-	endpoint.Register(a, addOp, h.addDomain)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", "/domains/{domain}", tag, "get-domain", "Get a domain", endpoint.ScopeRead)), h.getDomain)
-	endpoint.Register(a, endpoint.Operation("PUT", "/domains/{domain}", tag, "put-domain", "Add or replace a domain", endpoint.ScopeAdmin), h.putDomain)
-	endpoint.Register(a, endpoint.Operation("PATCH", "/domains/{domain}", tag, "set-domain", "Update fields of a domain", endpoint.ScopeAdmin), h.PatchDomain)
-	endpoint.Register(a, endpoint.Operation("PATCH", "/domains/{domain}/ages", tag, "set-domain-ages", "Set a domain's delay warning time and queue lifetime", endpoint.ScopeAdmin), h.setLifetimes)
-	endpoint.Register(a, endpoint.Operation("DELETE", "/domains/{domain}", tag, "remove-domain", "Remove a domain; its queued mail stays with the account, and its keys, forwards and mirror are kept for spool.trash_retention", endpoint.ScopeAdmin), h.removeDomain)
+	g := endpoint.NewGroup(a, "domains")
+	g.ForAccount(endpoint.ByCaller).WithReadScope().Handle("GET", "/domains", "list-domains",
+		"List all domains or an account's domains, as JSON lines of Domain", h.listDomains)
+	g.WithStatus(201).Handle("POST", "/domains", "add-domain", "Add a domain", h.addDomain)
+	g.ForAccount(endpoint.ByDomain).WithReadScope().Handle("GET", "/domains/{domain}", "get-domain", "Get a domain", h.getDomain)
+	g.Handle("PUT", "/domains/{domain}", "put-domain", "Add or replace a domain", h.putDomain)
+	g.Handle("PATCH", "/domains/{domain}", "set-domain", "Update fields of a domain", h.PatchDomain)
+	g.Handle("PATCH", "/domains/{domain}/ages", "set-domain-ages", "Set a domain's delay warning time and queue lifetime", h.setLifetimes)
+	g.Handle("DELETE", "/domains/{domain}", "remove-domain",
+		"Remove a domain; its queued mail stays with the account, and its keys, forwards and mirror are kept for spool.trash_retention", h.removeDomain)
 }
 
 func (h *DomainHandler) listDomains(ctx context.Context, in *struct {

@@ -25,11 +25,15 @@ type SettingsHandler struct {
 // Register adds the spam filter settings endpoints to the API. Customers may use them, although they cannot change
 // the rest of their account.
 func (h *SettingsHandler) Register(a huma.API) {
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/filter", "accounts", "get-account-filter",
-		"Get an account's spam filter settings, each with its value, source and description", endpoint.ScopeRead)), h.getAccountFilter)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("PATCH", "/accounts/{login}/filter", "accounts", "set-account-filter", "Update an account's spam filter settings", endpoint.ScopeAdmin)), h.setAccountFilter)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", "/domains/{domain}/filter", "domains", "get-domain-filter", "Get a domain's spam filter settings", endpoint.ScopeRead)), h.getDomainFilter)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("PATCH", "/domains/{domain}/filter", "domains", "set-domain-filter", "Update a domain's spam filter settings", endpoint.ScopeAdmin)), h.setDomainFilter)
+	g := endpoint.NewGroup(a, "accounts")
+	g.ForAccount(endpoint.ByLogin).WithReadScope().Handle("GET", "/accounts/{login}/filter", "get-account-filter",
+		"Get an account's spam filter settings, each with its value, source and description", h.getAccountFilter)
+	g.ForAccount(endpoint.ByLogin).Handle("PATCH", "/accounts/{login}/filter", "set-account-filter",
+		"Update an account's spam filter settings", h.setAccountFilter)
+	g.WithTag("domains").ForAccount(endpoint.ByDomain).WithReadScope().Handle("GET", "/domains/{domain}/filter", "get-domain-filter",
+		"Get a domain's spam filter settings", h.getDomainFilter)
+	g.WithTag("domains").ForAccount(endpoint.ByDomain).Handle("PATCH", "/domains/{domain}/filter", "set-domain-filter",
+		"Update a domain's spam filter settings", h.setDomainFilter)
 }
 
 func (h *SettingsHandler) getAccountFilter(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.EffectiveFilter], error) {

@@ -40,7 +40,7 @@ func (imp *accountImporter) putDomains(recs []directory.Record) error {
 		for i, source := range rec.Domains {
 			imp.line, imp.login = source.Line, rec.Account.Login
 			old, err := imp.node.Directory().Domain(source.Domain.Name)
-			if err != nil && mail.KindOf(err) != mail.Broken {
+			if endpoint.IsFatal(err) {
 				return err
 			}
 			d := rec.MergeDomain(i, old)

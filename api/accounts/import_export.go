@@ -35,25 +35,20 @@ type ImportHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *ImportHandler) Register(a huma.API) {
-	const tag = "accounts"
-	importOp := endpoint.Operation("POST", "/import/accounts", tag, "import-accounts",
+	g := endpoint.NewGroup(a, "accounts")
+	upload := g.WithFile("text/csv", wire.JSONLines)
+	upload.Handle("POST", "/import/accounts", "import-accounts",
 		"Add or replace accounts and their domains from CSV or JSON lines; "+
-			"fields without a column are cleared unless the file has an unknown column; returns JSON lines of Progress", endpoint.ScopeAdmin)
-	importOp.RequestBody = endpoint.FileBody("text/csv", wire.JSONLines)
-	endpoint.Register(a, importOp, h.importAccounts(true))
-	updateOp := endpoint.Operation("POST", "/update/accounts", tag, "update-accounts",
-		"Add or update accounts and their domains from CSV or JSON lines; only the supplied columns change, and the response lists each change", endpoint.ScopeAdmin)
-	updateOp.RequestBody = importOp.RequestBody
-	endpoint.Register(a, updateOp, h.importAccounts(false))
-	syncOp := endpoint.Operation("POST", "/sync/accounts", tag, "sync-accounts",
-		"Like update-accounts, but also disable the accounts that have left the file, and remove the domains that have left their rows", endpoint.ScopeAdmin)
-	syncOp.RequestBody = importOp.RequestBody
-	endpoint.Register(a, syncOp, h.syncAccounts)
-	domainsOp := endpoint.Operation("POST", "/update/domains", "domains", "update-domains",
-		"Add or update domains from a file with the columns domain, account and route; only the supplied columns change", endpoint.ScopeAdmin)
-	domainsOp.RequestBody = importOp.RequestBody
-	endpoint.Register(a, domainsOp, h.updateDomains)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/export/accounts", tag, "export-accounts", "Export all accounts and their domains as CSV or JSON lines", endpoint.ScopeRead)), h.exportAccounts)
+			"fields without a column are cleared unless the file has an unknown column; returns JSON lines of Progress", h.importAccounts(true))
+	upload.Handle("POST", "/update/accounts", "update-accounts",
+		"Add or update accounts and their domains from CSV or JSON lines; only the supplied columns change, and the response lists each change",
+		h.importAccounts(false))
+	upload.Handle("POST", "/sync/accounts", "sync-accounts",
+		"Like update-accounts, but also disable the accounts that have left the file, and remove the domains that have left their rows", h.syncAccounts)
+	upload.WithTag("domains").Handle("POST", "/update/domains", "update-domains",
+		"Add or update domains from a file with the columns domain, account and route; only the supplied columns change", h.updateDomains)
+	g.ForAccount(endpoint.ByCaller).WithReadScope().Handle("GET", "/export/accounts", "export-accounts",
+		"Export all accounts and their domains as CSV or JSON lines", h.exportAccounts)
 }
 
 // importQuery holds the query parameters of an import of accounts or domains.

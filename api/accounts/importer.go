@@ -130,8 +130,7 @@ func (imp *importer) abortError(noun string, err error) error {
 	if errors.Is(err, command.ErrDryRunTooLarge) { // it would stop there again
 		return err
 	}
-	return &mail.Error{Kind: mail.KindOf(err),
-		Err: fmt.Errorf("the import stopped after %d %s: %w; it is safe to import the file again", imp.Done, noun, err)}
+	return mail.Failf(mail.KindOf(err), "the import stopped after %d %s: %w; it is safe to import the file again", imp.Done, noun, err)
 }
 
 // count adds an accepted account or domain to the totals.

@@ -38,11 +38,13 @@ type LDAPHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *LDAPHandler) Register(a huma.API) {
-	const tag, path = "recipients", "/domains/{domain}/ldap"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", path, tag, "get-ldap", "Get the LDAP source of a domain's recipient list, and the outcome of its last sync", endpoint.ScopeRead)), h.get)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("PUT", path, tag, "put-ldap", "Set the LDAP source of a domain's recipient list, and sync it; the source is saved even if the sync fails", endpoint.ScopeAdmin)), h.put)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("DELETE", path, tag, "remove-ldap", "Stop syncing a domain's recipient list from LDAP, and keep its addresses", endpoint.ScopeAdmin)), h.remove)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("POST", path+"/sync", tag, "sync-ldap", "Sync a domain's recipient list from LDAP, waiting up to 20 seconds for the outcome", endpoint.ScopeAdmin)), h.sync)
+	const path = "/domains/{domain}/ldap"
+	byDomain := endpoint.NewGroup(a, "recipients").ForAccount(endpoint.ByDomain)
+	byDomain.WithReadScope().Handle("GET", path, "get-ldap", "Get the LDAP source of a domain's recipient list, and the outcome of its last sync", h.get)
+	byDomain.Handle("PUT", path, "put-ldap",
+		"Set the LDAP source of a domain's recipient list, and sync it; the source is saved even if the sync fails", h.put)
+	byDomain.Handle("DELETE", path, "remove-ldap", "Stop syncing a domain's recipient list from LDAP, and keep its addresses", h.remove)
+	byDomain.Handle("POST", path+"/sync", "sync-ldap", "Sync a domain's recipient list from LDAP, waiting up to 20 seconds for the outcome", h.sync)
 }
 
 func (h *LDAPHandler) keyOf(domain mail.Domain) (sources.Key, error) {

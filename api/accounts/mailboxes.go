@@ -27,19 +27,16 @@ type MailboxHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *MailboxHandler) Register(a huma.API) {
-	op := func(method, path, id, summary string, scope endpoint.Scope) huma.Operation {
-		return endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation(method, "/accounts/{login}/mailboxes"+path, "mailboxes", id, summary, scope))
-	}
-	endpoint.Register(a, op("GET", "", "list-user-mailboxes", "List an account's user mailboxes, with its allowance", endpoint.ScopeRead), h.list)
-	addOp := op("POST", "", "add-user-mailbox", "Add a user mailbox", endpoint.ScopeAdmin)
-	addOp.DefaultStatus = 201
-	endpoint.Register(a, addOp, h.add)
-	endpoint.Register(a, op("GET", "/{mailbox}", "get-user-mailbox", "Get a user mailbox", endpoint.ScopeRead), h.get)
-	patchOp := op("PATCH", "/{mailbox}", "set-user-mailbox", "Update fields of a user mailbox", endpoint.ScopeAdmin)
-	endpoint.Register(a, forRaisingQuota(patchOp), h.patch)
-	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.NotForPartners(op("PUT", "/{mailbox}/password", "set-user-mailbox-password", "Set or generate the password of a user mailbox", endpoint.ScopeAdmin))), h.setPassword)
-	endpoint.Register(a, op("DELETE", "/{mailbox}", "remove-user-mailbox", "Remove a user mailbox; it stays recoverable for as long as the trash keeps mail", endpoint.ScopeAdmin), h.remove)
-	endpoint.Register(a, op("POST", "/{mailbox}/recover", "recover-user-mailbox", "Recover a removed user mailbox with its mail and password", endpoint.ScopeAdmin), h.recover)
+	byLogin := endpoint.NewGroup(a, "mailboxes").Under("/accounts/{login}/mailboxes").ForAccount(endpoint.ByLogin)
+	byLogin.WithReadScope().Handle("GET", "", "list-user-mailboxes", "List an account's user mailboxes, with its allowance", h.list)
+	byLogin.WithStatus(201).Handle("POST", "", "add-user-mailbox", "Add a user mailbox", h.add)
+	byLogin.WithReadScope().Handle("GET", "/{mailbox}", "get-user-mailbox", "Get a user mailbox", h.get)
+	byLogin.PartlyForSupport().WithNote(quotaNote).Handle("PATCH", "/{mailbox}", "set-user-mailbox", "Update fields of a user mailbox", h.patch)
+	byLogin.NotForPartners().RequireRecentLogin().Handle("PUT", "/{mailbox}/password", "set-user-mailbox-password",
+		"Set or generate the password of a user mailbox", h.setPassword)
+	byLogin.Handle("DELETE", "/{mailbox}", "remove-user-mailbox",
+		"Remove a user mailbox; it stays recoverable for as long as the trash keeps mail", h.remove)
+	byLogin.Handle("POST", "/{mailbox}/recover", "recover-user-mailbox", "Recover a removed user mailbox with its mail and password", h.recover)
 }
 
 // MailboxPath holds the path parameters that identify a user mailbox.

@@ -22,10 +22,12 @@ type OrderService interface {
 
 // RegisterOrders adds the order endpoints to the API.
 func (h *Handler) RegisterOrders(a huma.API) {
-	const tag = "accounts"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/offers", tag, "list-offers", "List the paid upgrades available to a customer", endpoint.ScopeRead)), h.listOffers)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("POST", "/accounts/{login}/orders", tag, "order", "Order an upgrade; it takes effect immediately, and the price is recorded in the audit log", endpoint.ScopeAdmin)), h.placeOrder)
-	endpoint.Register(a, endpoint.NotForPartners(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("PUT", "/accounts/{login}/contact", tag, "set-contact", "Set the contact address and language for notifications", endpoint.ScopeAdmin))), h.setContact)
+	byLogin := endpoint.NewGroup(a, "accounts").ForAccount(endpoint.ByLogin)
+	byLogin.WithReadScope().Handle("GET", "/accounts/{login}/offers", "list-offers", "List the paid upgrades available to a customer", h.listOffers)
+	byLogin.Handle("POST", "/accounts/{login}/orders", "order",
+		"Order an upgrade; it takes effect immediately, and the price is recorded in the audit log", h.placeOrder)
+	byLogin.NotForPartners().Handle("PUT", "/accounts/{login}/contact", "set-contact",
+		"Set the contact address and language for notifications", h.setContact)
 }
 
 func (h *Handler) offersFor(acct *directory.Account) []wire.Offer {

@@ -22,9 +22,8 @@ type Resolver interface {
 }
 
 func (h *Handler) registerOutageNotice(a huma.API) {
-	op := endpoint.Operation("PUT", "/accounts/{login}/outage-notice", "accounts", "set-outage-notice",
-		"Set how long mail waits for the customer's server before the customer is notified", endpoint.ScopeAdmin)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, op), h.setOutageNotice)
+	endpoint.NewGroup(a, "accounts").ForAccount(endpoint.ByLogin).Handle("PUT", "/accounts/{login}/outage-notice", "set-outage-notice",
+		"Set how long mail waits for the customer's server before the customer is notified", h.setOutageNotice)
 }
 
 func (h *Handler) setOutageNotice(ctx context.Context, in *struct {

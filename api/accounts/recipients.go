@@ -2,7 +2,6 @@ package accounts
 
 import (
 	"context"
-	"fmt"
 	"iter"
 	"slices"
 	"strings"
@@ -32,16 +31,15 @@ type RecipientHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *RecipientHandler) Register(a huma.API) {
-	const tag, path = "recipients", "/domains/{domain}/recipients"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", path, tag, "list-recipients", "List a domain's known recipients, as JSON lines of KnownRecipient", endpoint.ScopeRead)), h.listRecipients)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", path+"/{address}", tag, "get-recipient", "Get the verification status of a recipient", endpoint.ScopeRead)), h.getRecipient)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", "/domains/{domain}/recipients-summary", tag, "get-recipients", "Get a summary of a domain's recipient list and callout results", endpoint.ScopeRead)), h.getSummary)
-	putOp := endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("PUT", path, tag, "put-recipients", "Replace a domain's recipient list", endpoint.ScopeAdmin))
-	putOp.MaxBodyBytes = maxRecipientsBody
-	endpoint.Register(a, putOp, h.putRecipients)
-	patchOp := endpoint.Operation("PATCH", path, tag, "change-recipients", "Add or remove listed recipients, or clear cached callout results", endpoint.ScopeAdmin)
-	patchOp.MaxBodyBytes = maxRecipientsBody
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, patchOp), h.patchRecipients)
+	const path = "/domains/{domain}/recipients"
+	byDomain := endpoint.NewGroup(a, "recipients").ForAccount(endpoint.ByDomain)
+	byDomain.WithReadScope().Handle("GET", path, "list-recipients", "List a domain's known recipients, as JSON lines of KnownRecipient", h.listRecipients)
+	byDomain.WithReadScope().Handle("GET", path+"/{address}", "get-recipient", "Get the verification status of a recipient", h.getRecipient)
+	byDomain.WithReadScope().Handle("GET", "/domains/{domain}/recipients-summary", "get-recipients",
+		"Get a summary of a domain's recipient list and callout results", h.getSummary)
+	byDomain.WithMaxBody(maxRecipientsBody).Handle("PUT", path, "put-recipients", "Replace a domain's recipient list", h.putRecipients)
+	byDomain.WithMaxBody(maxRecipientsBody).Handle("PATCH", path, "change-recipients",
+		"Add or remove listed recipients, or clear cached callout results", h.patchRecipients)
 }
 
 // recipientToWire converts a recipient. synced holds the sorted local parts that come from LDAP.
@@ -192,7 +190,7 @@ func (h *RecipientHandler) changeRecipients(ctx context.Context, domain mail.Dom
 		result, err := command.Propose(ctx, target, part)
 		if err != nil && out.Added+out.Removed > 0 {
 			const format = "the change stopped after %d addresses were added and %d removed: %w"
-			err = &mail.Error{Kind: mail.KindOf(err), Err: fmt.Errorf(format, out.Added, out.Removed, err)}
+			err = mail.Failf(mail.KindOf(err), format, out.Added, out.Removed, err)
 		}
 		if err != nil {
 			return nil, err

@@ -18,10 +18,12 @@ import (
 
 // RegisterRemovedDomains adds the removed domain endpoints to the API.
 func (h *DomainHandler) RegisterRemovedDomains(a huma.API) {
-	const tag = "domains"
-	endpoint.Register(a, endpoint.Operation("GET", "/domains/{domain}/removal", tag, "preview-domain-removal", "Preview which data would be retained, and until when, if the domain were removed or moved to another account", endpoint.ScopeRead), h.previewRemoval)
-	endpoint.Register(a, endpoint.Operation("GET", "/removed-domains", tag, "list-removed-domains", "List domains whose data is retained for a former owner, as JSON lines of RemovedDomain", endpoint.ScopeRead), h.listRemovedDomains)
-	endpoint.Register(a, endpoint.Operation("DELETE", "/removed-domains/{login}/{domain}", tag, "purge-domain", "Purge the retained data of a removed domain", endpoint.ScopeAdmin), h.purgeDomain)
+	g := endpoint.NewGroup(a, "domains")
+	g.WithReadScope().Handle("GET", "/domains/{domain}/removal", "preview-domain-removal",
+		"Preview which data would be retained, and until when, if the domain were removed or moved to another account", h.previewRemoval)
+	g.WithReadScope().Handle("GET", "/removed-domains", "list-removed-domains",
+		"List domains whose data is retained for a former owner, as JSON lines of RemovedDomain", h.listRemovedDomains)
+	g.Handle("DELETE", "/removed-domains/{login}/{domain}", "purge-domain", "Purge the retained data of a removed domain", h.purgeDomain)
 }
 
 // previewRemoval reports which data would be retained if a domain were removed. It omits corrupt records, so that a

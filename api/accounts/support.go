@@ -6,20 +6,14 @@ import (
 	"fmt"
 	"reflect"
 
-	"github.com/danielgtaylor/huma/v2"
-
 	"bsmtpd/account/directory"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/mail"
 )
 
-// forRaisingQuota opens an endpoint that updates an account or user mailbox to the support role. The handler must call
+// quotaNote describes an endpoint that lets the support role update an account or user mailbox. The handler must call
 // checkOnlyQuota and checkQuotaNotLowered.
-func forRaisingQuota(op huma.Operation) huma.Operation {
-	op = endpoint.PartlyForSupport(op)
-	op.Description += " That role can only raise the quota."
-	return op
-}
+const quotaNote = "That role can only raise the quota."
 
 // checkOnlyQuota refuses a support user's patch unless it equals quotaOnly, a copy with only the fields of the quota.
 // A field that is added to a patch later is therefore closed to support.

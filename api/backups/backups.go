@@ -57,23 +57,20 @@ var errNoService = mail.Fail(mail.Conflict, "this server does not support backup
 
 // Register adds the backup endpoints to the API.
 func (h *Handler) Register(a huma.API) {
-	op := func(method, path, id, summary string) huma.Operation {
-		return endpoint.Operation(method, "/backups"+path, "backups", id, summary, endpoint.ScopeAdmin)
-	}
-	job := func(path, id, summary string) huma.Operation {
-		return endpoint.RequireRecentLogin(op("POST", path, id, summary+", as JSON lines of BackupEvent"))
-	}
-	stateless := func(op huma.Operation) huma.Operation { return endpoint.WithFreshness(endpoint.AllowStale, op) }
-
-	endpoint.Register(a, stateless(op("GET", "", "list-backups", "List the backups in the configured repository")), h.list)
-	endpoint.Register(a, job("", "create-backup", "Make an incremental backup"), h.create)
-	endpoint.Register(a, stateless(job("/verify", "verify-backups", "Verify backups")), h.verify)
-	endpoint.Register(a, job("/prune", "prune-backups", "Delete old backups from a repository"), h.prune)
-	endpoint.Register(a, job("/contents", "list-backup-contents", "List an account's folders and messages in a backup"), h.contents)
-	endpoint.Register(a, job("/restore", "restore-account", "Restore an account, folder or message from a backup"), h.restore)
-	endpoint.Register(a, stateless(op("DELETE", "/jobs/{job}", "cancel-backup-job", "Cancel a backup job that the caller started")), h.cancel)
-	endpoint.Register(a, stateless(op("POST", "/jobs/{job}/store", "serve-backup-store",
-		"Serve a repository to a backup job. The protocol is internal to the command line")), h.exchange)
+	g := endpoint.NewGroup(a, "backups")
+	job := g.RequireRecentLogin()
+	stale := g.WithFreshness(endpoint.AllowStale)
+	stale.Handle("GET", "/backups", "list-backups", "List the backups in the configured repository", h.list)
+	job.Handle("POST", "/backups", "create-backup", "Make an incremental backup, as JSON lines of BackupEvent", h.create)
+	job.WithFreshness(endpoint.AllowStale).Handle("POST", "/backups/verify", "verify-backups", "Verify backups, as JSON lines of BackupEvent", h.verify)
+	job.Handle("POST", "/backups/prune", "prune-backups", "Delete old backups from a repository, as JSON lines of BackupEvent", h.prune)
+	job.Handle("POST", "/backups/contents", "list-backup-contents",
+		"List an account's folders and messages in a backup, as JSON lines of BackupEvent", h.contents)
+	job.Handle("POST", "/backups/restore", "restore-account",
+		"Restore an account, folder or message from a backup, as JSON lines of BackupEvent", h.restore)
+	stale.Handle("DELETE", "/backups/jobs/{job}", "cancel-backup-job", "Cancel a backup job that the caller started", h.cancel)
+	stale.Handle("POST", "/backups/jobs/{job}/store", "serve-backup-store",
+		"Serve a repository to a backup job. The protocol is internal to the command line", h.exchange)
 	h.registerObjects(a)
 }
 

@@ -11,12 +11,13 @@ import (
 
 // registerObjects adds the jobs that verify the object store and repair it from backups.
 func (h *Handler) registerObjects(a huma.API) {
-	job := func(verb, summary string) huma.Operation {
-		return endpoint.RequireRecentLogin(endpoint.Operation("POST", "/objects/"+verb, "objects", verb+"-objects", summary+", as JSON lines of BackupEvent", endpoint.ScopeAdmin))
-	}
-	endpoint.Register(a, job("verify", "Find missing or corrupt objects and the affected messages"), h.verifyObjects)
-	endpoint.Register(a, job("restore", "Restore the mail in missing or corrupt objects from backups"), h.restoreObjects)
-	endpoint.Register(a, job("repair", "Verify the object store, restore its mail from backups and make it usable again"), h.repairObjects)
+	job := endpoint.NewGroup(a, "objects").RequireRecentLogin()
+	job.Handle("POST", "/objects/verify", "verify-objects",
+		"Find missing or corrupt objects and the affected messages, as JSON lines of BackupEvent", h.verifyObjects)
+	job.Handle("POST", "/objects/restore", "restore-objects",
+		"Restore the mail in missing or corrupt objects from backups, as JSON lines of BackupEvent", h.restoreObjects)
+	job.Handle("POST", "/objects/repair", "repair-objects",
+		"Verify the object store, restore its mail from backups and make it usable again, as JSON lines of BackupEvent", h.repairObjects)
 }
 
 func (h *Handler) verifyObjects(ctx context.Context, in *struct{ Body *wire.VerifyObjects }) (*huma.StreamResponse, error) {

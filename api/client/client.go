@@ -16,7 +16,6 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"iter"
 	"maps"
@@ -358,7 +357,7 @@ func (c *Client) streamLines(ctx context.Context, method, path string, query url
 			}
 		}
 		if err := scanner.Err(); err != nil {
-			yield(nil, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the response from %s was interrupted: %w", c.serverName, err)})
+			yield(nil, mail.Failf(mail.Unavailable, "the response from %s was interrupted: %w", c.serverName, err))
 		}
 	}
 }

@@ -53,7 +53,8 @@ type AdviceHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *AdviceHandler) Register(a huma.API) {
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/advice", "accounts", "advise-account", "Get setup instructions for the customer, in the account's language", endpoint.ScopeRead)), h.advise)
+	endpoint.NewGroup(a, "accounts").ForAccount(endpoint.ByLogin).WithReadScope().Handle("GET", "/accounts/{login}/advice", "advise-account",
+		"Get setup instructions for the customer, in the account's language", h.advise)
 }
 
 // adviceBuilder builds the setup instructions for one account.
@@ -108,7 +109,7 @@ func (h *AdviceHandler) advise(ctx context.Context, in *adviceRequest) (*endpoin
 		return nil, err
 	}
 	q, _, err := h.Node.Spool().Queue(spool.AccountQueue(login))
-	if err != nil && mail.KindOf(err) != mail.Broken {
+	if endpoint.IsFatal(err) {
 		return nil, err
 	}
 	a := adviceBuilder{catalog: i18n.Parse(adviceEN), sources: topology.Snippets(topology.WithUpcoming(addrs, upcoming))}

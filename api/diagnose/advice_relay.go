@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
@@ -61,7 +62,7 @@ func (a *adviceBuilder) writeRelay(ctx context.Context, h *AdviceHandler, login 
 	var fetchSnippets []wire.Snippet
 	if len(addrs.Relay) > 0 {
 		r, err := h.loadRelayConfig(login, smarthostAddr(addrs.Relay))
-		if err != nil && mail.KindOf(err) != mail.Broken {
+		if endpoint.IsFatal(err) {
 			return err
 		}
 		authParagraph := "relay-login"

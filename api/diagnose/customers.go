@@ -17,7 +17,8 @@ import (
 
 // RegisterCustomers adds the customer endpoints to the API.
 func (h *FindHandler) RegisterCustomers(a huma.API) {
-	endpoint.Register(a, endpoint.ForPartner(endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/customers", "accounts", "find-customers", "Search for customers, with a one-line status for each", endpoint.ScopeRead))), h.findCustomers)
+	endpoint.NewGroup(a, "accounts").ForAccount(endpoint.ByCaller).ForPartner().WithReadScope().Handle("GET", "/customers", "find-customers",
+		"Search for customers, with a one-line status for each", h.findCustomers)
 }
 
 func (h *FindHandler) findCustomers(ctx context.Context, in *struct {
@@ -33,7 +34,7 @@ func (h *FindHandler) findCustomers(ctx context.Context, in *struct {
 	} else {
 		found, err = h.searchVisible(c, in.Text, after, in.Limit+1)
 	}
-	if err != nil && mail.KindOf(err) != mail.Broken { // return the accounts that are not corrupt
+	if endpoint.IsFatal(err) { // return the accounts that are not corrupt
 		return nil, err
 	}
 	out := wire.Customers{Rows: []wire.Customer{}}
@@ -80,7 +81,7 @@ func (h *FindHandler) customerToWire(a *directory.Account, now time.Time) (wire.
 		out.Addresses = append(out.Addresses, ip.String())
 	}
 	domains, err := node.Directory().DomainsOf(a.Login)
-	if err != nil && mail.KindOf(err) != mail.Broken {
+	if endpoint.IsFatal(err) {
 		return out, err
 	}
 	for _, d := range domains[:min(len(domains), maxCustomerDomains)] {

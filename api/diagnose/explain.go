@@ -67,7 +67,9 @@ type ProbeOrigin struct {
 
 // RegisterExplain adds the account explanation endpoints to the API.
 func (h *ExplainHandler) RegisterExplain(a huma.API) {
-	endpoint.Register(a, endpoint.WithoutViewAudit(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/explain", "accounts", "explain-account", "Diagnose an account's inbound mail, with a verdict and advice for each check", endpoint.ScopeRead))), h.explain)
+	endpoint.NewGroup(a, "accounts").ForAccount(endpoint.ByLogin).WithoutViewAudit().WithReadScope().
+		Handle("GET", "/accounts/{login}/explain", "explain-account",
+			"Diagnose an account's inbound mail, with a verdict and advice for each check", h.explain)
 }
 
 // inboundExplainer diagnoses one account's inbound mail. It first collects the account's state and then runs the

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/api/endpoint"
 	"bsmtpd/api/finding"
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/i18n"
@@ -34,7 +35,7 @@ func (e *inboundExplainer) findRouteChange() error {
 	}
 	hasDomainRoute := e.routeDomain != nil && e.routeDomain.Route != (nexthop.Route{})
 	page, err := e.h.Node.Directory().AccountAuditPage(e.acct, 0, maxRouteAuditRecords)
-	if err != nil && mail.KindOf(err) != mail.Broken {
+	if endpoint.IsFatal(err) {
 		return err
 	}
 	current := e.route.WithoutPassword() // as in the audit log

@@ -3,6 +3,7 @@ package diagnose
 import (
 	"slices"
 
+	"bsmtpd/api/endpoint"
 	"bsmtpd/api/finding"
 	"bsmtpd/api/queues"
 	"bsmtpd/internal/i18n"
@@ -177,7 +178,7 @@ func (e *inboundExplainer) checkBounces() (finding.Finding, error) {
 		}
 	}
 	switch {
-	case err != nil && mail.KindOf(err) != mail.Broken:
+	case endpoint.IsFatal(err):
 		return finding.Finding{}, err
 	case n == 0 && notices > 0:
 		return finding.Warn("returned/notices", "count", notices, "period", e.settings.TrashRetention,

@@ -37,7 +37,8 @@ type FindHandler struct {
 
 // RegisterFind adds the search endpoints to the API.
 func (h *FindHandler) RegisterFind(a huma.API) {
-	endpoint.Register(a, endpoint.Operation("GET", "/find", "messages", "find", "Search for customers and recent messages by email address, domain, login, IP address, queue ID or Message-ID", endpoint.ScopeRead), h.findAny)
+	endpoint.NewGroup(a, "messages").WithReadScope().Handle("GET", "/find", "find",
+		"Search for customers and recent messages by email address, domain, login, IP address, queue ID or Message-ID", h.findAny)
 }
 
 // Limits for search results.
@@ -68,7 +69,7 @@ func (h *FindHandler) findAny(ctx context.Context, in *struct {
 		f.addHint("Complaints about any customer's mail can name this IP address. " +
 			"To identify the customer from the message headers, run: bsmtpd header check FILE")
 	}
-	if err != nil && mail.KindOf(err) != mail.Broken { // a corrupt record does not hide the other results
+	if endpoint.IsFatal(err) { // a corrupt record does not hide the other results
 		return nil, err
 	}
 	return endpoint.Respond(f.SearchResults), nil
@@ -125,7 +126,7 @@ func (f *finder) find(text string) error {
 			return err
 		}
 	}
-	if login, found, err := f.dir.LoginForRADIUSName(text); err != nil && mail.KindOf(err) != mail.Broken {
+	if login, found, err := f.dir.LoginForRADIUSName(text); endpoint.IsFatal(err) {
 		return err
 	} else if found {
 		defer func() { // last, because another match says more about the account
@@ -287,7 +288,7 @@ func (f *finder) findEmail(text string) error {
 	}
 	f.addSearched(fmt.Sprintf("a customer with the address %s", a))
 	dest, err := f.dir.Lookup(a)
-	if err != nil && mail.KindOf(err) != mail.Broken {
+	if endpoint.IsFatal(err) {
 		return err
 	}
 	if dest.User != nil {
@@ -338,7 +339,7 @@ func describeLogin(a *directory.Account) string {
 func (f *finder) findDomain(d mail.Domain) error {
 	f.addSearched("a customer with the domain " + string(d))
 	record, err := f.dir.DomainFor(d)
-	if err != nil && mail.KindOf(err) != mail.Broken {
+	if endpoint.IsFatal(err) {
 		return err
 	}
 	if record != nil {
@@ -372,7 +373,7 @@ func (f *finder) findDomain(d mail.Domain) error {
 func (f *finder) findParentDomain(host mail.Domain) error {
 	for _, d, more := strings.Cut(string(host), "."); more && strings.Contains(d, "."); _, d, more = strings.Cut(d, ".") {
 		record, err := f.dir.Domain(mail.Domain(d))
-		if err != nil && mail.KindOf(err) != mail.Broken {
+		if endpoint.IsFatal(err) {
 			return err
 		}
 		if record != nil {
@@ -387,13 +388,13 @@ func (f *finder) findParentDomain(host mail.Domain) error {
 func (f *finder) findIP(ip netip.Addr) error {
 	f.addSearched("a customer with the IP address " + ip.String())
 	login, err := f.dir.ByAddress(ip)
-	if err != nil && mail.KindOf(err) != mail.Broken {
+	if endpoint.IsFatal(err) {
 		return err
 	}
 	if login != "" {
 		f.addAccount(login, "has the IP address "+ip.String())
 	}
-	if c, registered, err := f.h.Node.Relay().ClientAt(ip); err != nil && mail.KindOf(err) != mail.Broken {
+	if c, registered, err := f.h.Node.Relay().ClientAt(ip); endpoint.IsFatal(err) {
 		return err
 	} else if registered {
 		f.addAccount(c.Login, "has the sending server "+ip.String())
@@ -410,7 +411,7 @@ func (f *finder) findByPrefix(text string) error {
 		return nil
 	}
 	a, err := f.dir.Account(login)
-	if err != nil && mail.KindOf(err) != mail.Broken {
+	if endpoint.IsFatal(err) {
 		return err
 	}
 	if a != nil {

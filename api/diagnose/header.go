@@ -26,8 +26,8 @@ type SenderHandler struct {
 // RegisterHeader adds the endpoint that verifies the filter's summary header. The signing keys are secret, so the
 // server must do the check. The client sends only the header fields, not the body.
 func (h *SenderHandler) RegisterHeader(a huma.API) {
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("POST", "/header/check", "messages", "check-header",
-		"Check from its headers whether a message passed through this system", endpoint.ScopeRead)), h.checkHeader)
+	endpoint.NewGroup(a, "messages").ForAccount(endpoint.ByCaller).WithReadScope().Handle("POST", "/header/check", "check-header",
+		"Check from its headers whether a message passed through this system", h.checkHeader)
 }
 
 func (h *SenderHandler) checkHeader(ctx context.Context, in *struct{ Body wire.HeaderFields }) (*endpoint.Response[wire.HeaderCheck], error) {

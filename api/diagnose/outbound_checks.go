@@ -403,7 +403,7 @@ func (e *outboundExplainer) checkServers() ([]finding.Finding, error) {
 	for s := range e.h.Node.Relay().Servers(e.acct.Login, &err) {
 		names = append(names, s.Name)
 	}
-	if err != nil && mail.KindOf(err) != mail.Broken {
+	if endpoint.IsFatal(err) {
 		return nil, err
 	}
 	if len(names) == 0 {

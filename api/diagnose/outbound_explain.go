@@ -53,7 +53,8 @@ var messageChecks = outboundChecks[:4]
 
 // RegisterRelayExplain adds the outbound explanation endpoints to the API.
 func (h *ExplainHandler) RegisterRelayExplain(a huma.API) {
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/relay/explain", "relay", "explain-relay", "Diagnose an account's outbound mail, with a verdict and advice for each check", endpoint.ScopeRead)), h.explainRelay)
+	endpoint.NewGroup(a, "relay").ForAccount(endpoint.ByCaller).WithReadScope().Handle("GET", "/relay/explain", "explain-relay",
+		"Diagnose an account's outbound mail, with a verdict and advice for each check", h.explainRelay)
 }
 
 // outboundExplainer diagnoses one account's outbound mail.

@@ -55,9 +55,12 @@ type OverviewHandler struct {
 
 // RegisterOverview adds the overview endpoints to the API.
 func (h *OverviewHandler) RegisterOverview(a huma.API) {
-	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/overview", "status", "overview", "Get a system overview: problems and advice, queued mail by reason, traffic and nodes", endpoint.ScopeRead)), h.overview)
-	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/overview/traffic", "status", "get-traffic", "Count incoming and outgoing messages by minute or hour", endpoint.ScopeRead)), h.getTraffic)
-	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/overview/topics/{topic}", "status", "get-topic-report", "Get the failed health checks of one topic, and what they affect", endpoint.ScopeRead)), h.getTopicReport)
+	stale := endpoint.NewGroup(a, "status").WithFreshness(endpoint.AllowStale)
+	stale.WithReadScope().Handle("GET", "/overview", "overview",
+		"Get a system overview: problems and advice, queued mail by reason, traffic and nodes", h.overview)
+	stale.WithReadScope().Handle("GET", "/overview/traffic", "get-traffic", "Count incoming and outgoing messages by minute or hour", h.getTraffic)
+	stale.WithReadScope().Handle("GET", "/overview/topics/{topic}", "get-topic-report",
+		"Get the failed health checks of one topic, and what they affect", h.getTopicReport)
 }
 
 // overviewCaches holds the cached statistics of an OverviewHandler.

@@ -39,7 +39,8 @@ type queueStats struct {
 
 // RegisterQueueStats adds the queue statistics endpoints to the API.
 func (h *OverviewHandler) RegisterQueueStats(a huma.API) {
-	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/waiting", "queues", "list-waiting", "List queued mail by queue, sender domain or client, sorted and broken down by age; counts are normally at most ten seconds old", endpoint.ScopeRead)), h.listQueueStats)
+	endpoint.NewGroup(a, "queues").WithFreshness(endpoint.AllowStale).WithReadScope().Handle("GET", "/waiting", "list-waiting",
+		"List queued mail by queue, sender domain or client, sorted and broken down by age; counts are normally at most ten seconds old", h.listQueueStats)
 }
 
 // longDeferral is how long a customer's server may defer mail before the overview warns about it. Greylisting and a
@@ -97,7 +98,7 @@ func (h *OverviewHandler) scanQueues(stop <-chan struct{}, out *queueStats, summ
 		out.add(&row)
 		out.addReason(&row)
 	}
-	if err != nil && mail.KindOf(err) != mail.Broken {
+	if endpoint.IsFatal(err) {
 		return err
 	}
 	slices.SortFunc(out.reasons, func(a, b wire.Reason) int {

@@ -38,10 +38,15 @@ type RouteHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *RouteHandler) Register(a huma.API) {
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("PUT", "/accounts/{login}/route", "accounts", "set-account-route", "Test a new route for an account, and save it if the server accepts the account's mail", endpoint.ScopeAdmin)), h.setAccountRoute)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("PUT", "/domains/{domain}/route", "domains", "set-domain-route", "Test a new route for a domain, and save it if the server accepts the domain's mail", endpoint.ScopeAdmin)), h.setDomainRoute)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("PUT", "/domains/{domain}/address-routes", "domains", "set-address-route", "Test a route for some addresses of a domain, and save it if the server accepts them; or remove their route", endpoint.ScopeAdmin)), h.setAddressRoute)
-	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/delivery/travel/{domain}", "delivery", "check-travel", "Check the route and TLS policy for a remote domain by connecting to its mail servers", endpoint.ScopeRead)), h.checkRemoteDomain)
+	g := endpoint.NewGroup(a, "domains")
+	g.WithTag("accounts").ForAccount(endpoint.ByLogin).Handle("PUT", "/accounts/{login}/route", "set-account-route",
+		"Test a new route for an account, and save it if the server accepts the account's mail", h.setAccountRoute)
+	g.ForAccount(endpoint.ByDomain).Handle("PUT", "/domains/{domain}/route", "set-domain-route",
+		"Test a new route for a domain, and save it if the server accepts the domain's mail", h.setDomainRoute)
+	g.ForAccount(endpoint.ByDomain).Handle("PUT", "/domains/{domain}/address-routes", "set-address-route",
+		"Test a route for some addresses of a domain, and save it if the server accepts them; or remove their route", h.setAddressRoute)
+	g.WithTag("delivery").WithFreshness(endpoint.AllowStale).WithReadScope().Handle("GET", "/delivery/travel/{domain}", "check-travel",
+		"Check the route and TLS policy for a remote domain by connecting to its mail servers", h.checkRemoteDomain)
 }
 
 func (h *RouteHandler) setAccountRoute(ctx context.Context, in *struct {
@@ -202,7 +207,7 @@ func (h *RouteHandler) testAndSave(ctx context.Context, req *wire.RouteRequest, 
 		return endpoint.Respond(out), nil
 	}
 	out.Taken = true
-	return &endpoint.Response[wire.RouteTestResult]{Body: out}, save()
+	return endpoint.Respond(out), save()
 }
 
 // checkOverrides reports the domains whose own route overrides the account's. That is a warning only if it leaves

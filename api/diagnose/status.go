@@ -43,7 +43,8 @@ type StatusHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *StatusHandler) Register(a huma.API) {
-	endpoint.Register(a, endpoint.WithFreshness(endpoint.BestEffort, endpoint.Operation("GET", "/status", "status", "status", "Get the node's health and totals", endpoint.ScopeRead)), h.status)
+	endpoint.NewGroup(a, "status").WithFreshness(endpoint.BestEffort).WithReadScope().Handle("GET", "/status", "status",
+		"Get the node's health and totals", h.status)
 }
 
 func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Status], error) {
@@ -182,7 +183,7 @@ func (h *StatusHandler) addQueueTotals(out *wire.Status) error {
 		}
 		out.HeldMessages += held
 	}
-	if err != nil && mail.KindOf(err) != mail.Broken {
+	if endpoint.IsFatal(err) {
 		return err
 	}
 	return nil

@@ -20,7 +20,8 @@ import (
 
 // RegisterRelaySenders adds the relay sender endpoints to the API.
 func (h *SenderHandler) RegisterRelaySenders(a huma.API) {
-	endpoint.Register(a, endpoint.Operation("GET", "/relay/senders", "relay", "relay-senders", "List the top senders of outbound and local mail, compared with their usual volume", endpoint.ScopeRead), h.listTopSenders)
+	endpoint.NewGroup(a, "relay").WithReadScope().Handle("GET", "/relay/senders", "relay-senders",
+		"List the top senders of outbound and local mail, compared with their usual volume", h.listTopSenders)
 }
 
 const (

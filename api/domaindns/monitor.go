@@ -49,11 +49,13 @@ type MonitorHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *MonitorHandler) Register(a huma.API) {
-	const tag = "domains"
-	endpoint.Register(a, endpoint.Operation("GET", "/dns", tag, "get-dns-status", "Get the DNS monitoring status, including whether notifications are on hold", endpoint.ScopeRead), h.dnsStatus)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/dns/domains", tag, "list-dns", "List domains with incorrect or unknown DNS, as JSON lines of DNSDomain; the cursor is LOGIN/DOMAIN", endpoint.ScopeRead)), h.listDNS)
-	endpoint.Register(a, endpoint.Operation("POST", "/dns/actions", tag, "act-on-dns", "Send or skip pending DNS notifications, or recheck all domains", endpoint.ScopeAdmin), h.actOnDNS)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", "/domains/{domain}/dns", tag, "get-dns", "Get a domain's monitored DNS records: actual values, expected values and notifications sent", endpoint.ScopeRead)), h.getDNS)
+	g := endpoint.NewGroup(a, "domains")
+	g.WithReadScope().Handle("GET", "/dns", "get-dns-status", "Get the DNS monitoring status, including whether notifications are on hold", h.dnsStatus)
+	g.ForAccount(endpoint.ByCaller).WithReadScope().Handle("GET", "/dns/domains", "list-dns",
+		"List domains with incorrect or unknown DNS, as JSON lines of DNSDomain; the cursor is LOGIN/DOMAIN", h.listDNS)
+	g.Handle("POST", "/dns/actions", "act-on-dns", "Send or skip pending DNS notifications, or recheck all domains", h.actOnDNS)
+	g.ForAccount(endpoint.ByDomain).WithReadScope().Handle("GET", "/domains/{domain}/dns", "get-dns",
+		"Get a domain's monitored DNS records: actual values, expected values and notifications sent", h.getDNS)
 }
 
 // DisabledReason returns why DNS monitoring is off, or "" if it is on. The monitor may be nil.

@@ -17,8 +17,11 @@ import (
 
 // Register adds the handler's endpoints to the API.
 func (h *CheckHandler) Register(a huma.API) {
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", "/domains/{domain}/spf", "relay", "get-spf", "Get a domain's SPF record, its DNS lookup count and the recommended record", endpoint.ScopeRead)), h.getSPF)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", "/domains/{domain}/check", "domains", "check-domain", "Check a domain's MX records and where its mail is delivered", endpoint.ScopeRead)), h.checkDomain)
+	g := endpoint.NewGroup(a, "relay")
+	g.ForAccount(endpoint.ByDomain).WithReadScope().Handle("GET", "/domains/{domain}/spf", "get-spf",
+		"Get a domain's SPF record, its DNS lookup count and the recommended record", h.getSPF)
+	g.WithTag("domains").ForAccount(endpoint.ByDomain).WithReadScope().Handle("GET", "/domains/{domain}/check", "check-domain",
+		"Check a domain's MX records and where its mail is delivered", h.checkDomain)
 }
 
 func (h *CheckHandler) getSPF(ctx context.Context, in *endpoint.DomainPath) (*endpoint.Response[wire.SPF], error) {

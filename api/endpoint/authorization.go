@@ -1,8 +1,6 @@
 package endpoint
 
 import (
-	"strings"
-
 	"github.com/danielgtaylor/huma/v2"
 
 	"bsmtpd/account/directory"
@@ -25,17 +23,13 @@ const OwnerMeta = "owner"
 
 // ForAccount opens an endpoint to callers that are restricted to an account, for the resources that owner assigns
 // to that account. By default, endpoints are closed to these callers.
-func ForAccount(owner OwnerFunc, op huma.Operation) huma.Operation {
-	op.Metadata[OwnerMeta] = owner
-	op.Description = "An account token can also call this endpoint, for that account's own data."
-	return op
+func (g Group) ForAccount(owner OwnerFunc) Group {
+	return g.set(OwnerMeta, owner).WithNote("An account token can also call this endpoint, for that account's own data.")
 }
 
 // ForAnyCaller opens an endpoint to every logged-in user and every token.
-func ForAnyCaller(op huma.Operation) huma.Operation {
-	op.Metadata[OwnerMeta] = OwnerFunc(ByCaller)
-	op.Metadata[anyCallerMeta] = true
-	return op
+func (g Group) ForAnyCaller() Group {
+	return g.set(OwnerMeta, OwnerFunc(ByCaller)).set(anyCallerMeta, true)
 }
 
 const (
@@ -58,9 +52,8 @@ const (
 // which a hijacked session, such as an unattended browser, could gain permanent access. Every endpoint that creates
 // or exports a long-lived secret needs it. Other changes are reversible and appear in the audit log. Tokens and the
 // admin socket are exempt.
-func RequireRecentLogin(op huma.Operation) huma.Operation {
-	op.Metadata[recentLoginMeta] = true
-	return op
+func (g Group) RequireRecentLogin() Group {
+	return g.set(recentLoginMeta, true)
 }
 
 // CheckRecentCustomerLogin is like CheckRecentLogin, but applies only to callers restricted to an account, such as
@@ -75,64 +68,51 @@ func (c Caller) CheckRecentCustomerLogin() error {
 
 // NotForPartners closes an endpoint to partners. For example, a partner who set a customer's password could still
 // read their mail after the customer moved to another partner.
-func NotForPartners(op huma.Operation) huma.Operation {
-	op.Metadata[noPartnerMeta] = true
-	return op
+func (g Group) NotForPartners() Group {
+	return g.set(noPartnerMeta, true)
 }
 
 // NotForStaff closes an endpoint to all logged-in users except the customer. It protects the customer's folders,
 // where staff could otherwise search all mail and send in the customer's name. Staff instead open one message at a
 // time through an audited endpoint (doc/design/mailbox.md).
-func NotForStaff(op huma.Operation) huma.Operation {
-	op.Metadata[customerOnlyMeta] = true
-	op.Description += " Among logged-in users, only the customer has access."
-	return op
+func (g Group) NotForStaff() Group {
+	return g.set(customerOnlyMeta, true).WithNote("Among logged-in users, only the customer has access.")
 }
 
 // ForQuarantineUser opens a quarantine endpoint to users who are logged in for a single email address. Such a user
 // has no rights over the copies for other recipients; see Caller.Address. It implies ForMailboxUser.
-func ForQuarantineUser(op huma.Operation) huma.Operation {
-	op.Metadata[quarantineUserMeta] = true
-	return ForMailboxUser(op)
+func (g Group) ForQuarantineUser() Group {
+	return g.set(quarantineUserMeta, true).ForMailboxUser()
 }
 
 // ForInboxUser opens an endpoint to the holders of emergency inbox links, who can use no other. The handler must limit
 // them to the queued mail of Caller.Address, and must not change it.
-func ForInboxUser(op huma.Operation) huma.Operation {
-	op.Metadata[inboxUserMeta] = true
-	op.Description += " The holder of an emergency inbox link can call it for that inbox."
-	return op
+func (g Group) ForInboxUser() Group {
+	return g.set(inboxUserMeta, true).WithNote("The holder of an emergency inbox link can call it for that inbox.")
 }
 
 // ForSupport opens an endpoint with ScopeAdmin to the support role.
-func ForSupport(op huma.Operation) huma.Operation {
-	op.Metadata[supportMeta] = true
-	op.Description = strings.TrimSpace(op.Description + " The support role can call it.")
-	return op
+func (g Group) ForSupport() Group {
+	return g.set(supportMeta, true).WithNote("The support role can call it.")
 }
 
 // PartlyForSupport is ForSupport for an endpoint that can do more than that role may. The handler must check
 // Caller.IsSupport.
-func PartlyForSupport(op huma.Operation) huma.Operation {
-	op.Metadata[partMeta] = true
-	return ForSupport(op)
+func (g Group) PartlyForSupport() Group {
+	return g.set(partMeta, true).ForSupport()
 }
 
 // ForSpamRelease opens an endpoint to the support role, and to the help desk if api.helpdesk_release is set. The handler
 // must limit such a caller to releasing spam.
-func ForSpamRelease(op huma.Operation) huma.Operation {
-	op.Metadata[spamReleaseMeta] = true
-	op.Metadata[partMeta] = true
-	op.Description += " The support role can call it to release spam, and so can the help desk with api.helpdesk_release."
-	return op
+func (g Group) ForSpamRelease() Group {
+	return g.set(spamReleaseMeta, true).set(partMeta, true).
+		WithNote("The support role can call it to release spam, and so can the help desk with api.helpdesk_release.")
 }
 
 // ForMailboxUser opens an endpoint that has ForAccount to callers whose account is a user mailbox. By default, endpoints
 // are closed to them. The endpoint must neither read nor change anything of the mailbox's owner.
-func ForMailboxUser(op huma.Operation) huma.Operation {
-	op.Metadata[mailboxUserMeta] = true
-	op.Description += " The user of a mailbox can call it for that mailbox."
-	return op
+func (g Group) ForMailboxUser() Group {
+	return g.set(mailboxUserMeta, true).WithNote("The user of a mailbox can call it for that mailbox.")
 }
 
 // CheckAccountKind returns mail.Denied if the endpoint is closed to the caller because their account is a user mailbox.
@@ -145,23 +125,20 @@ func (c Caller) CheckAccountKind(op *huma.Operation) error {
 
 // WithoutViewAudit marks an endpoint whose use by a partner is not audited as viewing the account. It is for the
 // status shown in a partner's customer list; see auditAccountView in package api.
-func WithoutViewAudit(op huma.Operation) huma.Operation {
-	op.Metadata[NoViewAuditMeta] = true
-	return op
+func (g Group) WithoutViewAudit() Group {
+	return g.set(NoViewAuditMeta, true)
 }
 
 // ForPartner lets a partner call an endpoint without naming an account. It is for endpoints that list the partner's
 // customers.
-func ForPartner(op huma.Operation) huma.Operation {
-	op.Metadata[partnerMeta] = true
-	return op
+func (g Group) ForPartner() Group {
+	return g.set(partnerMeta, true)
 }
 
 // ForMoveSource opens an endpoint to a cluster that moves an account here. The credential of a move is valid for no
 // other endpoint.
-func ForMoveSource(op huma.Operation) huma.Operation {
-	op.Metadata[moveSourceMeta] = true
-	return op
+func (g Group) ForMoveSource() Group {
+	return g.set(moveSourceMeta, true)
 }
 
 // CheckOperation returns mail.Denied if the caller may not use an endpoint. It does not check who owns the resource

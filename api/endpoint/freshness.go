@@ -42,9 +42,8 @@ const (
 const FreshnessMeta = "fresh"
 
 // WithFreshness sets an endpoint's freshness requirement. The default is UpToDate.
-func WithFreshness(f Freshness, op huma.Operation) huma.Operation {
-	op.Metadata[FreshnessMeta] = f
-	return op
+func (g Group) WithFreshness(f Freshness) Group {
+	return g.set(FreshnessMeta, f)
 }
 
 type (

@@ -7,7 +7,7 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 )
 
-// LazyAPI is a huma.API for which Register adds only the route, and builds the endpoint at its first request. The
+// LazyAPI is a huma.API for which Group.Handle adds only the route, and builds the endpoint at its first request. The
 // schemas of all endpoints take much memory, which every garbage collection would have to scan, and most nodes
 // use few endpoints.
 type LazyAPI struct {

@@ -16,30 +16,9 @@ import (
 	"bsmtpd/spool/body"
 )
 
-const ScopeMeta = "scope"
-
-// Operation returns the description of an endpoint that requires the given scope. path is relative to wire.Prefix.
-func Operation(method, path, tag, id, summary string, scope Scope) huma.Operation {
-	return huma.Operation{
-		OperationID: id, Method: method, Path: wire.Prefix + path, Summary: summary, Tags: []string{tag},
-		Metadata: map[string]any{ScopeMeta: scope},
-		Security: []map[string][]string{{"bearer": {string(scope)}}},
-	}
-}
-
-// FileBody describes a required request body that is a file of one of the given media types.
-func FileBody(mediaTypes ...string) *huma.RequestBody {
-	content := map[string]*huma.MediaType{}
-	for _, name := range mediaTypes {
-		content[name] = &huma.MediaType{}
-	}
-	return &huma.RequestBody{Required: true, Content: content}
-}
-
-// Register adds an endpoint to the API. The handler's errors are sent as wire.Problem. For methods other than GET,
-// the caller is authorized again just before the handler runs.
-func Register[I, O any](a huma.API, op huma.Operation, handler func(context.Context, *I) (*O, error)) {
-	method := op.Method
+// Handle adds an endpoint to the API. path is relative to the group's. The handler's errors are sent as wire.Problem.
+// For methods other than GET, the caller is authorized again just before the handler runs.
+func (g Group) Handle[I, O any](method, path, id, summary string, handler func(context.Context, *I) (*O, error)) {
 	guarded := func(ctx context.Context, in *I) (out *O, err error) {
 		err = callHandler(ctx, method, func() (err error) {
 			out, err = handler(ctx, in)
@@ -47,11 +26,11 @@ func Register[I, O any](a huma.API, op huma.Operation, handler func(context.Cont
 		})
 		return out, err
 	}
-	addOperation(a, op, func(a huma.API, op huma.Operation) { huma.Register(a, op, guarded) })
+	addOperation(g.api, g.operation(method, path, id, summary), func(a huma.API, op huma.Operation) { huma.Register(a, op, guarded) })
 }
 
 // addOperation completes the description of op and calls register, which a LazyAPI delays until the route is needed.
-// It is separate from Register, because the compiler copies a generic function for each endpoint.
+// It is separate from Handle, because the compiler copies a generic function for each endpoint.
 func addOperation(a huma.API, op huma.Operation, register func(huma.API, huma.Operation)) {
 	if lazy, ok := a.(*LazyAPI); ok {
 		lazy.Operations = append(lazy.Operations, &op)
@@ -67,7 +46,7 @@ func addOperation(a huma.API, op huma.Operation, register func(huma.API, huma.Op
 	register(a, op)
 }
 
-// callHandler runs the handler of an endpoint as Register describes.
+// callHandler runs the handler of an endpoint as Handle describes.
 func callHandler(ctx context.Context, method string, handler func() error) error {
 	if method != http.MethodGet {
 		if err := reauthorize(ctx); err != nil {

@@ -186,6 +186,9 @@ func List[T any](s *Streamer, seq func(errp *error) iter.Seq[T], limit int, conv
 	})
 }
 
+// IsFatal reports whether err is an error other than mail.Broken. A search continues after a corrupt record.
+func IsFatal(err error) bool { return err != nil && mail.KindOf(err) != mail.Broken }
+
 // IgnoreCorrupt returns nil for mail.Broken and mail.Invalid errors, so that one corrupt record does not fail a
 // whole search. It returns other errors, such as disk errors, unchanged.
 func IgnoreCorrupt(err error) error {

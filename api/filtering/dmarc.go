@@ -29,11 +29,10 @@ var errNoReporter = mail.Fail(mail.Conflict, "this server does not support DMARC
 
 // Register adds the handler's endpoints to the API.
 func (h *DMARCHandler) Register(a huma.API) {
-	const tag = "filter"
-	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/dmarc/reports", tag, "list-dmarc-reports",
-		"List the pending and recently sent DMARC aggregate reports of all nodes", endpoint.ScopeRead)), h.list)
-	endpoint.Register(a, endpoint.Operation("POST", "/dmarc/reports/send", tag, "send-dmarc-reports",
-		"End the reporting period and send all pending DMARC aggregate reports", endpoint.ScopeAdmin), h.send)
+	g := endpoint.NewGroup(a, "filter")
+	g.WithFreshness(endpoint.AllowStale).WithReadScope().Handle("GET", "/dmarc/reports", "list-dmarc-reports",
+		"List the pending and recently sent DMARC aggregate reports of all nodes", h.list)
+	g.Handle("POST", "/dmarc/reports/send", "send-dmarc-reports", "End the reporting period and send all pending DMARC aggregate reports", h.send)
 }
 
 func (h *DMARCHandler) list(ctx context.Context, in *struct {

@@ -51,17 +51,13 @@ type SampleHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *SampleHandler) Register(a huma.API) {
-	const tag = "filter"
-	dryRunOp := endpoint.Operation("POST", "/filter/trials", tag, "try-filter",
-		"Test the filter on the messages in the request body; returns JSON lines of FilterTrial. Nothing is stored, greylisted or cached", endpoint.ScopeAdmin)
-	dryRunOp.RequestBody = endpoint.FileBody("message/rfc822", "application/mbox")
-	endpoint.Register(a, dryRunOp, h.dryRunFilter)
-	trainOp := endpoint.Operation("POST", "/filter/lessons", tag, "teach-filter",
-		"Train the classifier on the messages in the request body as spam or ham; returns JSON lines of Progress", endpoint.ScopeAdmin)
-	trainOp.RequestBody = dryRunOp.RequestBody
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, trainOp), h.trainFromUpload)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("POST", "/messages/{id}/lesson", tag, "teach-message",
-		"Train the classifier on a queued, quarantined or removed message as spam or ham", endpoint.ScopeAdmin)), h.trainFromStored)
+	g := endpoint.NewGroup(a, "filter")
+	g.WithFile("message/rfc822", "application/mbox").Handle("POST", "/filter/trials", "try-filter",
+		"Test the filter on the messages in the request body; returns JSON lines of FilterTrial. Nothing is stored, greylisted or cached", h.dryRunFilter)
+	g.WithFile("message/rfc822", "application/mbox").ForAccount(endpoint.ByCaller).Handle("POST", "/filter/lessons", "teach-filter",
+		"Train the classifier on the messages in the request body as spam or ham; returns JSON lines of Progress", h.trainFromUpload)
+	g.ForAccount(endpoint.ByCaller).Handle("POST", "/messages/{id}/lesson", "teach-message",
+		"Train the classifier on a queued, quarantined or removed message as spam or ham", h.trainFromStored)
 }
 
 // DryRunQuery describes the SMTP client and envelope for a filter dry run. Omitted values are taken from the

@@ -35,21 +35,19 @@ type ListHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *ListHandler) Register(a huma.API) {
-	const tag = "lists"
-	forEditors := func(op huma.Operation) huma.Operation {
-		return endpoint.PartlyForSupport(endpoint.ForAccount(endpoint.ByCaller, op))
-	}
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/lists", tag, "list-entries", "List the blocklist and allowlist entries of the provider or a customer, as JSON lines of ListEntry. "+
-		"The allowlist does not bypass attachment, macro or virus checks", endpoint.ScopeRead)), h.listEntries)
-	endpoint.Register(a, forEditors(endpoint.Operation("POST", "/lists", tag, "put-entry",
+	g := endpoint.NewGroup(a, "lists")
+	forEditors := g.ForAccount(endpoint.ByCaller).PartlyForSupport()
+	g.ForAccount(endpoint.ByCaller).WithReadScope().Handle("GET", "/lists", "list-entries",
+		"List the blocklist and allowlist entries of the provider or a customer, as JSON lines of ListEntry. "+
+			"The allowlist does not bypass attachment, macro or virus checks", h.listEntries)
+	forEditors.Handle("POST", "/lists", "put-entry",
 		"Block or allow a sender, domain, client or network. The allowlist does not bypass attachment, macro or virus checks; "+
-			"to allow file types, see set-domain-filter", endpoint.ScopeAdmin)), h.putEntry)
-	endpoint.Register(a, forEditors(endpoint.Operation("DELETE", "/lists", tag, "remove-entry",
-		"Remove a blocklist or allowlist entry", endpoint.ScopeAdmin)), h.removeEntry)
-	importOp := endpoint.Operation("POST", "/import/lists", tag, "import-entries", "Import blocklist and allowlist entries from CSV, JSON lines or plain text; returns JSON lines of Progress", endpoint.ScopeAdmin)
-	importOp.RequestBody = endpoint.FileBody("text/csv", "text/plain", wire.JSONLines)
-	endpoint.Register(a, forEditors(importOp), h.importEntries)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/export/lists", tag, "export-entries", "Export the blocklist and allowlist of the provider or a customer as CSV", endpoint.ScopeRead)), h.exportEntries)
+			"to allow file types, see set-domain-filter", h.putEntry)
+	forEditors.Handle("DELETE", "/lists", "remove-entry", "Remove a blocklist or allowlist entry", h.removeEntry)
+	forEditors.WithFile("text/csv", "text/plain", wire.JSONLines).Handle("POST", "/import/lists", "import-entries",
+		"Import blocklist and allowlist entries from CSV, JSON lines or plain text; returns JSON lines of Progress", h.importEntries)
+	g.ForAccount(endpoint.ByCaller).WithReadScope().Handle("GET", "/export/lists", "export-entries",
+		"Export the blocklist and allowlist of the provider or a customer as CSV", h.exportEntries)
 }
 
 // ListOwner holds the query parameters that select the account and domain that own list entries.
@@ -184,7 +182,7 @@ func (h *ListHandler) putEntry(ctx context.Context, in *struct{ Body wire.ListPu
 	}
 	if b.DryRun {
 		old, err := h.Node.Lists().Entry(k)
-		if err != nil && mail.KindOf(err) != mail.Broken {
+		if endpoint.IsFatal(err) {
 			return nil, err
 		}
 		out := wire.ListResult{Entry: *entryToWire(&e), Was: entryToWire(cmp.Or(old, &lists.Entry{})), Warnings: entryChecker{h, c, &e}.added(old)}
@@ -309,7 +307,7 @@ func (h *ListHandler) removeEntry(ctx context.Context, in *struct {
 		return nil, err
 	}
 	e, err := h.Node.Lists().Entry(k)
-	if err != nil && mail.KindOf(err) != mail.Broken {
+	if endpoint.IsFatal(err) {
 		return nil, err
 	}
 	if e != nil && in.List != "" && in.List != e.Action() {

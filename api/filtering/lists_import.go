@@ -143,7 +143,7 @@ func (imp *entryImporter) commit() error {
 	}
 	results, err := command.Propose(imp.ctx, imp.file.Target, put)
 	if err != nil {
-		return &mail.Error{Kind: mail.KindOf(err), Err: fmt.Errorf("the import stopped after %d entries: %w; it is safe to import the file again", imp.Done, err)}
+		return mail.Failf(mail.KindOf(err), "the import stopped after %d entries: %w; it is safe to import the file again", imp.Done, err)
 	}
 	for i := range results {
 		if err := results[i].Err(); err != nil {

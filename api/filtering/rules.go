@@ -32,13 +32,14 @@ type RuleHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *RuleHandler) Register(a huma.API) {
-	const tag = "rules"
-	endpoint.Register(a, endpoint.Operation("GET", "/rules", tag, "list-rules", "List active operator rules, and ended rules that still have mail on hold", endpoint.ScopeRead), h.listRules)
-	endpoint.Register(a, endpoint.Operation("POST", "/rules", tag, "add-rule", "Add a rule; hold and suspend rules also apply to mail that is already queued", endpoint.ScopeAdmin), h.addRule)
-	endpoint.Register(a, endpoint.Operation("POST", "/rules/trials", tag, "try-rule", "Dry-run a rule against the last 24 hours of history and the current queues", endpoint.ScopeAdmin), h.dryRunRule)
-	endpoint.Register(a, endpoint.Operation("GET", "/rules/{rule}", tag, "get-rule", "Get a rule and its statistics", endpoint.ScopeRead), h.getRule)
-	endpoint.Register(a, endpoint.Operation("PATCH", "/rules/{rule}", tag, "extend-rule", "Change a rule's expiration time", endpoint.ScopeAdmin), h.extendRule)
-	endpoint.Register(a, endpoint.Operation("DELETE", "/rules/{rule}", tag, "remove-rule", "End a rule; suspended mail resumes delivery, and held mail stays on hold until released", endpoint.ScopeAdmin), h.removeRule)
+	g := endpoint.NewGroup(a, "rules")
+	g.WithReadScope().Handle("GET", "/rules", "list-rules", "List active operator rules, and ended rules that still have mail on hold", h.listRules)
+	g.Handle("POST", "/rules", "add-rule", "Add a rule; hold and suspend rules also apply to mail that is already queued", h.addRule)
+	g.Handle("POST", "/rules/trials", "try-rule", "Dry-run a rule against the last 24 hours of history and the current queues", h.dryRunRule)
+	g.WithReadScope().Handle("GET", "/rules/{rule}", "get-rule", "Get a rule and its statistics", h.getRule)
+	g.Handle("PATCH", "/rules/{rule}", "extend-rule", "Change a rule's expiration time", h.extendRule)
+	g.Handle("DELETE", "/rules/{rule}", "remove-rule",
+		"End a rule; suspended mail resumes delivery, and held mail stays on hold until released", h.removeRule)
 }
 
 // RulePath is the path parameter that identifies a rule.

@@ -21,11 +21,11 @@ type VoteHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *VoteHandler) Register(a huma.API) {
-	const tag = "filter"
-	endpoint.Register(a, endpoint.Operation("GET", "/filter/campaigns", tag, "list-campaigns",
-		"List the messages that customers have reported, with the votes on their near duplicates", endpoint.ScopeAdmin), h.list)
-	endpoint.Register(a, endpoint.Operation("DELETE", "/accounts/{login}/votes", tag, "forget-votes",
-		"Delete the spam votes of an account and its user mailboxes, or of one user mailbox", endpoint.ScopeAdmin), h.forget)
+	g := endpoint.NewGroup(a, "filter")
+	g.Handle("GET", "/filter/campaigns", "list-campaigns",
+		"List the messages that customers have reported, with the votes on their near duplicates", h.list)
+	g.Handle("DELETE", "/accounts/{login}/votes", "forget-votes",
+		"Delete the spam votes of an account and its user mailboxes, or of one user mailbox", h.forget)
 }
 
 func (h *VoteHandler) list(_ context.Context, in *struct {

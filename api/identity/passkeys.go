@@ -22,14 +22,19 @@ import (
 
 // RegisterPasskeys adds the passkey endpoints to the API.
 func (h *SessionHandler) RegisterPasskeys(a huma.API) {
-	const tag = "passkeys"
-	endpoint.Register(a, endpoint.Operation("POST", "/sessions/passkeys", tag, "ask-passkey", "Get a WebAuthn challenge for logging in with a passkey", endpoint.ScopePublic), h.beginPasskeyLogin)
-	endpoint.Register(a, endpoint.ForAnyCaller(endpoint.Operation("GET", "/me/passkeys", tag, "own-passkeys", "List your passkeys, as JSON lines of Passkey", endpoint.ScopePublic)), h.listOwnPasskeys)
-	endpoint.Register(a, endpoint.ForAnyCaller(endpoint.Operation("POST", "/me/passkeys", tag, "new-passkey", "Get a WebAuthn challenge for registering a passkey", endpoint.ScopePublic)), h.beginPasskeyRegistration)
-	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.ForAnyCaller(endpoint.Operation("PUT", "/me/passkeys", tag, "put-passkey", "Register a passkey with the browser's response to the challenge", endpoint.ScopePublic))), h.registerPasskey)
-	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.ForAnyCaller(endpoint.Operation("DELETE", "/me/passkeys", tag, "remove-passkey", "Remove one of your passkeys", endpoint.ScopePublic))), h.removeOwnPasskey)
-	endpoint.Register(a, endpoint.Operation("GET", "/passkeys", tag, "list-passkeys", "List a user's passkeys, as JSON lines of Passkey", endpoint.ScopeRead), h.listPasskeys)
-	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("DELETE", "/passkeys", tag, "drop-passkeys", "Remove one or all of a user's passkeys", endpoint.ScopeAdmin)), h.removeUserPasskeys)
+	g := endpoint.NewGroup(a, "passkeys")
+	g.WithScope(endpoint.ScopePublic).Handle("POST", "/sessions/passkeys", "ask-passkey",
+		"Get a WebAuthn challenge for logging in with a passkey", h.beginPasskeyLogin)
+	g.ForAnyCaller().WithScope(endpoint.ScopePublic).Handle("GET", "/me/passkeys", "own-passkeys",
+		"List your passkeys, as JSON lines of Passkey", h.listOwnPasskeys)
+	g.ForAnyCaller().WithScope(endpoint.ScopePublic).Handle("POST", "/me/passkeys", "new-passkey",
+		"Get a WebAuthn challenge for registering a passkey", h.beginPasskeyRegistration)
+	g.ForAnyCaller().RequireRecentLogin().WithScope(endpoint.ScopePublic).Handle("PUT", "/me/passkeys", "put-passkey",
+		"Register a passkey with the browser's response to the challenge", h.registerPasskey)
+	g.ForAnyCaller().RequireRecentLogin().WithScope(endpoint.ScopePublic).Handle("DELETE", "/me/passkeys", "remove-passkey",
+		"Remove one of your passkeys", h.removeOwnPasskey)
+	g.WithReadScope().Handle("GET", "/passkeys", "list-passkeys", "List a user's passkeys, as JSON lines of Passkey", h.listPasskeys)
+	g.RequireRecentLogin().Handle("DELETE", "/passkeys", "drop-passkeys", "Remove one or all of a user's passkeys", h.removeUserPasskeys)
 }
 
 // relyingParty derives the WebAuthn relying party, the site for which passkeys are valid, from the portal URL.

@@ -38,14 +38,18 @@ type PasswordHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *PasswordHandler) Register(a huma.API) {
-	const tag = "passwords"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/passwords", tag, "list-passwords", "List the credentials of an account and its sending accounts, without secrets, as JSON lines of PasswordInfo", endpoint.ScopeRead)), h.listPasswords)
-	endpoint.Register(a, endpoint.NotForPartners(endpoint.ForMailboxUser(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("PUT", "/accounts/{login}/password", tag, "set-password", "Set or generate an account's password", endpoint.ScopeAdmin)))), h.setPassword)
-	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.NotForPartners(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("DELETE", "/accounts/{login}/password", tag, "remove-password", "Remove an account's password, so that it can no longer be used to log in", endpoint.ScopeAdmin)))), h.removePassword)
-	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("PUT", "/accounts/{login}/relay-servers/{server}/password", tag, "set-server-password", "Generate a new password for a sending account", endpoint.ScopeAdmin))), h.setServerPassword)
-	importOp := endpoint.Operation("POST", "/import/passwords", tag, "import-passwords", "Import a password file from another system; returns JSON lines of Progress", endpoint.ScopeAdmin)
-	importOp.RequestBody = endpoint.FileBody("text/plain", "text/csv")
-	endpoint.Register(a, endpoint.RequireRecentLogin(importOp), h.importPasswords)
+	g := endpoint.NewGroup(a, "passwords")
+	byLogin := g.ForAccount(endpoint.ByLogin)
+	byLogin.WithReadScope().Handle("GET", "/accounts/{login}/passwords", "list-passwords",
+		"List the credentials of an account and its sending accounts, without secrets, as JSON lines of PasswordInfo", h.listPasswords)
+	byLogin.ForMailboxUser().NotForPartners().Handle("PUT", "/accounts/{login}/password", "set-password",
+		"Set or generate an account's password", h.setPassword)
+	byLogin.NotForPartners().RequireRecentLogin().Handle("DELETE", "/accounts/{login}/password", "remove-password",
+		"Remove an account's password, so that it can no longer be used to log in", h.removePassword)
+	byLogin.RequireRecentLogin().Handle("PUT", "/accounts/{login}/relay-servers/{server}/password", "set-server-password",
+		"Generate a new password for a sending account", h.setServerPassword)
+	g.WithFile("text/plain", "text/csv").RequireRecentLogin().Handle("POST", "/import/passwords", "import-passwords",
+		"Import a password file from another system; returns JSON lines of Progress", h.importPasswords)
 }
 
 type passwordResponse struct{ Body wire.NewPassword }

@@ -125,7 +125,7 @@ func (imp *passwordImporter) add(line pwhash.Line) error {
 	}
 	old, err := imp.h.Node.Credentials().Secret(relay.Client{Login: acct.Login})
 	switch {
-	case err != nil && mail.KindOf(err) != mail.Broken:
+	case endpoint.IsFatal(err):
 		return err
 	case old == nil || old.AccountCreated != acct.Created:
 	case importedHash != "" && old.Hash == importedHash: // setting it again would end the customer's sessions
@@ -214,7 +214,7 @@ func (imp *passwordImporter) commit() error {
 	}
 	results, err := command.Propose(imp.ctx, imp.file.Target, credentials.Put{Items: batch, By: endpoint.CallerOf(imp.ctx).Name})
 	if err != nil {
-		return &mail.Error{Kind: mail.KindOf(err), Err: fmt.Errorf("the import stopped after %d passwords: %w; import the file again", imp.Done, err)}
+		return mail.Failf(mail.KindOf(err), "the import stopped after %d passwords: %w; import the file again", imp.Done, err)
 	}
 	for i := range results {
 		if err := results[i].Err(); err != nil {

@@ -50,22 +50,28 @@ type SessionHandler struct {
 
 // RegisterSessions adds the session endpoints to the API.
 func (h *SessionHandler) RegisterSessions(a huma.API) {
-	const tag = "sessions"
-	me := endpoint.Operation("GET", "/me", tag, "me", "Get the caller's identity and permissions", endpoint.ScopePublic)
-	logOut := endpoint.Operation("DELETE", "/me", tag, "log-out", "Log out of the current session", endpoint.ScopePublic)
-	endpoint.Register(a, endpoint.Operation("POST", "/sessions", tag, "log-in", "Log in with a username and password or a login link, and get a temporary bearer token", endpoint.ScopePublic), h.logIn)
-	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/sessions/issuer", tag, "ask-issuer", "Get the OpenID Connect authorization URL for staff single sign-on", endpoint.ScopePublic)), h.startOIDCLogin)
-	endpoint.Register(a, endpoint.Operation("POST", "/sessions/links", tag, "send-link", "Send a login link by email", endpoint.ScopePublic), h.requestLink)
-	endpoint.Register(a, endpoint.Operation("GET", "/sessions", tag, "list-sessions", "List login sessions, as JSON lines of SessionInfo", endpoint.ScopeRead), h.listSessions)
-	endpoint.Register(a, endpoint.Operation("DELETE", "/sessions", tag, "end-sessions", "Revoke a session, or all sessions of a user", endpoint.ScopeAdmin), h.endSessions)
-	endpoint.Register(a, endpoint.ForInboxUser(endpoint.ForAnyCaller(me)), h.getMe)
-	endpoint.Register(a, endpoint.ForInboxUser(endpoint.ForAnyCaller(logOut)), h.logOut)
-	endpoint.Register(a, endpoint.ForAnyCaller(endpoint.Operation("GET", "/me/sessions", tag, "own-sessions", "List your sessions, as JSON lines of SessionInfo", endpoint.ScopePublic)), h.listOwnSessions)
-	endpoint.Register(a, endpoint.ForAnyCaller(endpoint.Operation("DELETE", "/me/sessions", tag, "end-own-sessions", "Revoke one of your sessions, or all except the current one", endpoint.ScopePublic)), h.endOwnSessions)
-	endpoint.Register(a, endpoint.ForAnyCaller(endpoint.Operation("POST", "/me/factor", tag, "new-factor", "Generate a 2FA secret; it takes effect once confirmed", endpoint.ScopePublic)), h.newTOTP)
-	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.ForAnyCaller(endpoint.Operation("PUT", "/me/factor", tag, "put-factor", "Confirm 2FA setup with a code, and get recovery codes", endpoint.ScopePublic))), h.enableTOTP)
-	endpoint.Register(a, endpoint.ForAnyCaller(endpoint.Operation("DELETE", "/me/factor", tag, "remove-factor", "Disable your two-factor authentication; requires a code", endpoint.ScopePublic)), h.disableTOTP)
-	endpoint.Register(a, endpoint.Operation("POST", "/accounts/{login}/visits", "accounts", "visit-account", "View the portal as a customer for the rest of the session; this is recorded in the account's audit log", endpoint.ScopeRead), h.viewAccount)
+	g := endpoint.NewGroup(a, "sessions")
+	g.WithScope(endpoint.ScopePublic).Handle("POST", "/sessions", "log-in",
+		"Log in with a username and password or a login link, and get a temporary bearer token", h.logIn)
+	g.WithFreshness(endpoint.AllowStale).WithScope(endpoint.ScopePublic).Handle("POST", "/sessions/issuer", "ask-issuer",
+		"Get the OpenID Connect authorization URL for staff single sign-on", h.startOIDCLogin)
+	g.WithScope(endpoint.ScopePublic).Handle("POST", "/sessions/links", "send-link", "Send a login link by email", h.requestLink)
+	g.WithReadScope().Handle("GET", "/sessions", "list-sessions", "List login sessions, as JSON lines of SessionInfo", h.listSessions)
+	g.Handle("DELETE", "/sessions", "end-sessions", "Revoke a session, or all sessions of a user", h.endSessions)
+	g.ForAnyCaller().ForInboxUser().WithScope(endpoint.ScopePublic).Handle("GET", "/me", "me", "Get the caller's identity and permissions", h.getMe)
+	g.ForAnyCaller().ForInboxUser().WithScope(endpoint.ScopePublic).Handle("DELETE", "/me", "log-out", "Log out of the current session", h.logOut)
+	g.ForAnyCaller().WithScope(endpoint.ScopePublic).Handle("GET", "/me/sessions", "own-sessions",
+		"List your sessions, as JSON lines of SessionInfo", h.listOwnSessions)
+	g.ForAnyCaller().WithScope(endpoint.ScopePublic).Handle("DELETE", "/me/sessions", "end-own-sessions",
+		"Revoke one of your sessions, or all except the current one", h.endOwnSessions)
+	g.ForAnyCaller().WithScope(endpoint.ScopePublic).Handle("POST", "/me/factor", "new-factor",
+		"Generate a 2FA secret; it takes effect once confirmed", h.newTOTP)
+	g.ForAnyCaller().RequireRecentLogin().WithScope(endpoint.ScopePublic).Handle("PUT", "/me/factor", "put-factor",
+		"Confirm 2FA setup with a code, and get recovery codes", h.enableTOTP)
+	g.ForAnyCaller().WithScope(endpoint.ScopePublic).Handle("DELETE", "/me/factor", "remove-factor",
+		"Disable your two-factor authentication; requires a code", h.disableTOTP)
+	g.WithTag("accounts").WithReadScope().Handle("POST", "/accounts/{login}/visits", "visit-account",
+		"View the portal as a customer for the rest of the session; this is recorded in the account's audit log", h.viewAccount)
 }
 
 // newToken returns a random session token and its digest. Only the digest is stored.

@@ -105,7 +105,7 @@ func (h *SessionHandler) enableTOTP(ctx context.Context, in *struct{ Body wire.E
 	for _, code := range codes {
 		c.RecoveryCodes = append(c.RecoveryCodes, recoveryCodeDigest(code))
 	}
-	return &endpoint.Response[wire.RecoveryCodes]{Body: wire.RecoveryCodes{Codes: codes}}, command.Do(ctx, h.Store, c)
+	return endpoint.Respond(wire.RecoveryCodes{Codes: codes}), command.Do(ctx, h.Store, c)
 }
 
 func (h *SessionHandler) disableTOTP(ctx context.Context, in *struct {

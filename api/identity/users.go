@@ -78,15 +78,18 @@ type UserHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *UserHandler) Register(a huma.API) {
-	const tag = "people"
-	endpoint.Register(a, endpoint.Operation("GET", "/people", tag, "list-people", "List portal users (staff and partners), as JSON lines of Person", endpoint.ScopeRead), h.listUsers)
-	endpoint.Register(a, endpoint.Operation("GET", "/people/{name}", tag, "get-person", "Get a portal user", endpoint.ScopeRead), h.getUser)
-	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("PUT", "/people/{name}", tag, "put-person", "Add or update a portal user", endpoint.ScopeAdmin)), h.putUser)
-	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("DELETE", "/people/{name}", tag, "remove-person", "Remove a portal user and revoke their sessions", endpoint.ScopeAdmin)), h.removeUser)
-	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("DELETE", "/factors", tag, "drop-factor", "Reset a user's two-factor authentication", endpoint.ScopeAdmin)), h.resetTOTP)
-	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("PUT", "/accounts/{login}/partner", "accounts", "set-partner", "Assign an account to a partner, who gets the customer's view of it", endpoint.ScopeAdmin)), h.setPartner)
-	endpoint.Register(a, endpoint.Operation("GET", "/people/{name}/customers", tag, "list-customers", "List a partner's accounts, as JSON lines of PartnerCustomer", endpoint.ScopeRead), h.listCustomers)
-	endpoint.Register(a, endpoint.ForAnyCaller(endpoint.Operation("PUT", "/me/password", "sessions", "change-password", "Change your password and revoke all your sessions. Customers use PUT /accounts/{login}/password", endpoint.ScopePublic)), h.changePassword)
+	g := endpoint.NewGroup(a, "people")
+	g.WithReadScope().Handle("GET", "/people", "list-people", "List portal users (staff and partners), as JSON lines of Person", h.listUsers)
+	g.WithReadScope().Handle("GET", "/people/{name}", "get-person", "Get a portal user", h.getUser)
+	g.RequireRecentLogin().Handle("PUT", "/people/{name}", "put-person", "Add or update a portal user", h.putUser)
+	g.RequireRecentLogin().Handle("DELETE", "/people/{name}", "remove-person", "Remove a portal user and revoke their sessions", h.removeUser)
+	g.RequireRecentLogin().Handle("DELETE", "/factors", "drop-factor", "Reset a user's two-factor authentication", h.resetTOTP)
+	g.WithTag("accounts").RequireRecentLogin().Handle("PUT", "/accounts/{login}/partner", "set-partner",
+		"Assign an account to a partner, who gets the customer's view of it", h.setPartner)
+	g.WithReadScope().Handle("GET", "/people/{name}/customers", "list-customers",
+		"List a partner's accounts, as JSON lines of PartnerCustomer", h.listCustomers)
+	g.WithTag("sessions").ForAnyCaller().WithScope(endpoint.ScopePublic).Handle("PUT", "/me/password", "change-password",
+		"Change your password and revoke all your sessions. Customers use PUT /accounts/{login}/password", h.changePassword)
 }
 
 func (h *UserHandler) listUsers(_ context.Context, in *endpoint.Page) (*huma.StreamResponse, error) {

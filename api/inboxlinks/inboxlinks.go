@@ -42,14 +42,11 @@ type Handler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *Handler) Register(a huma.API) {
-	op := func(method, path, id, summary string) huma.Operation {
-		op := endpoint.Operation(method, "/accounts/{login}/inbox-links"+path, "webmail", id, summary, endpoint.ScopeAdmin)
-		return endpoint.NotForPartners(endpoint.ForAccount(endpoint.ByLogin, op))
-	}
-	create := op("POST", "", "create-inbox-links", "Create emergency inbox links, whose holders can read and answer the waiting mail of one address")
-	endpoint.Register(a, endpoint.RequireRecentLogin(create), h.create)
-	endpoint.Register(a, op("GET", "", "list-inbox-links", "List an account's emergency inbox links, without their secrets"), h.list)
-	endpoint.Register(a, op("POST", "/revoke", "revoke-inbox-links", "Revoke emergency inbox links, and end their sessions"), h.revoke)
+	links := endpoint.NewGroup(a, "webmail").Under("/accounts/{login}/inbox-links").ForAccount(endpoint.ByLogin).NotForPartners()
+	links.RequireRecentLogin().Handle("POST", "", "create-inbox-links",
+		"Create emergency inbox links, whose holders can read and answer the waiting mail of one address", h.create)
+	links.Handle("GET", "", "list-inbox-links", "List an account's emergency inbox links, without their secrets", h.list)
+	links.Handle("POST", "/revoke", "revoke-inbox-links", "Revoke emergency inbox links, and end their sessions", h.revoke)
 }
 
 func (h *Handler) list(ctx context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.InboxLinkList], error) {

@@ -33,10 +33,12 @@ type LoginHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *LoginHandler) Register(a huma.API) {
-	const tag = "logins"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/logins", tag, "send-login", "Report that a customer went online or offline", endpoint.ScopeLogin))), h.sendLogin)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/logins", tag, "list-logins", "List customers who are or were online, as JSON lines of Presence", endpoint.ScopeRead)), h.listLogins)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/logins/{login}", tag, "get-login", "Get the online sessions of a login", endpoint.ScopeRead)), h.getLogin)
+	g := endpoint.NewGroup(a, "logins")
+	g.WithFreshness(endpoint.AllowStale).ForAccount(endpoint.ByCaller).WithScope(endpoint.ScopeLogin).Handle("POST", "/logins", "send-login",
+		"Report that a customer went online or offline", h.sendLogin)
+	g.ForAccount(endpoint.ByCaller).WithReadScope().Handle("GET", "/logins", "list-logins",
+		"List customers who are or were online, as JSON lines of Presence", h.listLogins)
+	g.ForAccount(endpoint.ByLogin).WithReadScope().Handle("GET", "/logins/{login}", "get-login", "Get the online sessions of a login", h.getLogin)
 }
 
 var eventKinds = map[string]directory.EventKind{"": directory.EventStart, "start": directory.EventStart, "stop": directory.EventStop, "interim": directory.EventInterim}

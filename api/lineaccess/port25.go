@@ -43,26 +43,32 @@ type Handler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *Handler) Register(a huma.API) {
-	const tag, path = "access", "/accounts/{login}/access"
-	forAccount := func(op huma.Operation) huma.Operation { return endpoint.ForAccount(endpoint.ByLogin, op) }
-	endpoint.Register(a, endpoint.Operation("GET", "/access", tag, "list-access", "List accounts with port 25 exceptions or abuse cases, as JSON lines of Access; the cursor is a login", endpoint.ScopeRead), h.listAccess)
-	endpoint.Register(a, endpoint.Operation("GET", "/access/summary", tag, "access-summary", "Get the number of addresses with port 25 open, and whether the export is withheld", endpoint.ScopeRead), h.getSummary)
-	endpoint.Register(a, endpoint.Operation("GET", "/access/export", tag, "export-access", "Export the addresses with port 25 open, for firewalls; returns 409 if the list is empty or has shrunk sharply", endpoint.ScopeRead), h.exportAccess)
-	endpoint.Register(a, endpoint.Operation("POST", "/access/export/accept", tag, "accept-export", "Confirm that an empty or much shorter export is correct", endpoint.ScopeAdmin), h.acceptExport)
-	endpoint.Register(a, endpoint.WithFreshness(endpoint.BestEffort, endpoint.Operation("GET", "/access/filter", tag, "line-filter", "Get the packet filter or rejection for a connecting subscriber, for FreeRADIUS", endpoint.ScopeLogin)), h.getPacketFilter)
-	endpoint.Register(a, forAccount(endpoint.Operation("GET", path, tag, "get-access", "Get an account's port 25 exceptions, blocks and latest open relay tests", endpoint.ScopeRead)), h.getAccess)
-	endpoint.Register(a, endpoint.Operation("PUT", path+"/line", tag, "set-access-line", "Set the line type: home office or business", endpoint.ScopeAdmin), h.setAccessLine)
-	endpoint.Register(a, forAccount(endpoint.Operation("POST", path+"/requests", tag, "request-access", "Request a port 25 exception for an IP address", endpoint.ScopeAdmin)), h.requestAccess)
-	endpoint.Register(a, forAccount(endpoint.Operation("POST", path+"/answers", tag, "answer-access", "Answer a request for more information about a port 25 exception", endpoint.ScopeAdmin)), h.answerQuestion)
-	endpoint.Register(a, endpoint.Operation("POST", path+"/decisions", tag, "decide-access", "Grant, deny or revoke a port 25 exception, or ask for more information", endpoint.ScopeAdmin), h.decideAccess)
-	endpoint.Register(a, forAccount(endpoint.Operation("POST", path+"/tests", tag, "test-relay", "Run an open relay test on one of the account's servers", endpoint.ScopeHelpdesk)), h.testRelay)
-	endpoint.Register(a, endpoint.Operation("POST", path+"/cases", tag, "complain", "Open an abuse case: block the server, then run an open relay test", endpoint.ScopeAdmin), h.addComplaint)
-	endpoint.Register(a, forAccount(endpoint.Operation("GET", path+"/cases/{case}", tag, "get-case", "Get an abuse case with its complaints, findings and comments", endpoint.ScopeRead)), h.getCase)
-	endpoint.Register(a, forAccount(endpoint.Operation("POST", path+"/cases/{case}/notes", tag, "write-in-case", "Add a comment to an abuse case", endpoint.ScopeHelpdesk)), h.addComment)
-	endpoint.Register(a, endpoint.Operation("POST", path+"/cases/{case}/close", tag, "close-case", "Close an abuse case and lift its blocks", endpoint.ScopeAdmin), h.closeCase)
-	endpoint.Register(a, endpoint.Operation("POST", path+"/cases/{case}/close-line", tag, "close-line", "Close the ADSL line of an account whose abuse case is overdue", endpoint.ScopeAdmin), h.closeLine)
-	endpoint.Register(a, endpoint.Operation("POST", path+"/reopen-line", tag, "reopen-line", "Reopen a closed ADSL line", endpoint.ScopeAdmin), h.reopenLine)
-	endpoint.Register(a, endpoint.Operation("POST", path+"/disconnect", tag, "disconnect", "Ask the NAS to disconnect a session", endpoint.ScopeHelpdesk), h.disconnect)
+	const path = "/accounts/{login}/access"
+	g := endpoint.NewGroup(a, "access")
+	byLogin := g.ForAccount(endpoint.ByLogin)
+	g.WithReadScope().Handle("GET", "/access", "list-access",
+		"List accounts with port 25 exceptions or abuse cases, as JSON lines of Access; the cursor is a login", h.listAccess)
+	g.WithReadScope().Handle("GET", "/access/summary", "access-summary",
+		"Get the number of addresses with port 25 open, and whether the export is withheld", h.getSummary)
+	g.WithReadScope().Handle("GET", "/access/export", "export-access",
+		"Export the addresses with port 25 open, for firewalls; returns 409 if the list is empty or has shrunk sharply", h.exportAccess)
+	g.Handle("POST", "/access/export/accept", "accept-export", "Confirm that an empty or much shorter export is correct", h.acceptExport)
+	g.WithFreshness(endpoint.BestEffort).WithScope(endpoint.ScopeLogin).Handle("GET", "/access/filter", "line-filter",
+		"Get the packet filter or rejection for a connecting subscriber, for FreeRADIUS", h.getPacketFilter)
+	byLogin.WithReadScope().Handle("GET", path, "get-access", "Get an account's port 25 exceptions, blocks and latest open relay tests", h.getAccess)
+	g.Handle("PUT", path+"/line", "set-access-line", "Set the line type: home office or business", h.setAccessLine)
+	byLogin.Handle("POST", path+"/requests", "request-access", "Request a port 25 exception for an IP address", h.requestAccess)
+	byLogin.Handle("POST", path+"/answers", "answer-access", "Answer a request for more information about a port 25 exception", h.answerQuestion)
+	g.Handle("POST", path+"/decisions", "decide-access", "Grant, deny or revoke a port 25 exception, or ask for more information", h.decideAccess)
+	byLogin.WithScope(endpoint.ScopeHelpdesk).Handle("POST", path+"/tests", "test-relay",
+		"Run an open relay test on one of the account's servers", h.testRelay)
+	g.Handle("POST", path+"/cases", "complain", "Open an abuse case: block the server, then run an open relay test", h.addComplaint)
+	byLogin.WithReadScope().Handle("GET", path+"/cases/{case}", "get-case", "Get an abuse case with its complaints, findings and comments", h.getCase)
+	byLogin.WithScope(endpoint.ScopeHelpdesk).Handle("POST", path+"/cases/{case}/notes", "write-in-case", "Add a comment to an abuse case", h.addComment)
+	g.Handle("POST", path+"/cases/{case}/close", "close-case", "Close an abuse case and lift its blocks", h.closeCase)
+	g.Handle("POST", path+"/cases/{case}/close-line", "close-line", "Close the ADSL line of an account whose abuse case is overdue", h.closeLine)
+	g.Handle("POST", path+"/reopen-line", "reopen-line", "Reopen a closed ADSL line", h.reopenLine)
+	g.WithScope(endpoint.ScopeHelpdesk).Handle("POST", path+"/disconnect", "disconnect", "Ask the NAS to disconnect a session", h.disconnect)
 }
 
 // CasePath holds the path parameters that identify an abuse case.

@@ -31,17 +31,17 @@ type Handler struct {
 
 // Register adds the handler's endpoints to the API. Like webmail, they are not for staff sessions.
 func (h *Handler) Register(a huma.API) {
-	op := func(method, path, id, summary string) huma.Operation {
-		return endpoint.NotForStaff(endpoint.Operation(method, "/accounts/{login}/mail"+path, "mailbox import", id, summary, endpoint.ScopeAdmin))
-	}
-	endpoint.Register(a, op("GET", "/index", "get-mailbox-index", "Get an account's folders with their UID counters, and the sources of its imports"), h.getIndex)
-	endpoint.Register(a, op("GET", "/folders/{folder}/index", "list-folder-index", "List the messages in a folder by UID, as JSON lines of IndexedMessage"), h.listFolder)
-	endpoint.Register(a, op("GET", "/import/messages", "list-imported-messages", "List the records of imported messages, as JSON lines of ImportedMessage"), h.listImported)
-	endpoint.Register(a, op("POST", "/import", "start-mailbox-import", "Start or resume an import from another server"), h.start)
-	endpoint.Register(a, op("POST", "/import/folders", "import-folder", "Prepare a folder for imported messages, or complete its import"), h.importFolder)
-	endpoint.Register(a, op("POST", "/folders/{folder}/import", "import-message", "Import the raw message in the request body"), h.importMessage)
-	endpoint.Register(a, op("POST", "/import/updates", "update-imported-message", "Update the flags or the folder of an imported message"), h.update)
-	endpoint.Register(a, op("POST", "/export", "start-mailbox-export", "Record an export of the mailbox in the audit log"), h.startExport)
+	private := endpoint.NewGroup(a, "mailbox import").Under("/accounts/{login}/mail").NotForStaff()
+	private.Handle("GET", "/index", "get-mailbox-index", "Get an account's folders with their UID counters, and the sources of its imports", h.getIndex)
+	private.Handle("GET", "/folders/{folder}/index", "list-folder-index",
+		"List the messages in a folder by UID, as JSON lines of IndexedMessage", h.listFolder)
+	private.Handle("GET", "/import/messages", "list-imported-messages",
+		"List the records of imported messages, as JSON lines of ImportedMessage", h.listImported)
+	private.Handle("POST", "/import", "start-mailbox-import", "Start or resume an import from another server", h.start)
+	private.Handle("POST", "/import/folders", "import-folder", "Prepare a folder for imported messages, or complete its import", h.importFolder)
+	private.Handle("POST", "/folders/{folder}/import", "import-message", "Import the raw message in the request body", h.importMessage)
+	private.Handle("POST", "/import/updates", "update-imported-message", "Update the flags or the folder of an imported message", h.update)
+	private.Handle("POST", "/export", "start-mailbox-export", "Record an export of the mailbox in the audit log", h.startExport)
 }
 
 // FolderPath holds the path parameters that identify a folder.

@@ -28,15 +28,16 @@ type Handler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *Handler) Register(a huma.API) {
-	const tag, path = "mirrors", "/domains/{domain}/mirror"
-	customerOnly := func(op huma.Operation) huma.Operation {
-		return endpoint.NotForPartners(endpoint.ForAccount(endpoint.ByDomain, op))
-	}
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/mirrors", tag, "list-mirrors", "List domains with a mirror (encrypted copies of their mail), as JSON lines of Mirror", endpoint.ScopeRead)), h.listMirrors)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", path, tag, "get-mirror", "Get a domain's mirror and the available options", endpoint.ScopeRead)), h.getMirror)
-	endpoint.Register(a, customerOnly(endpoint.Operation("PUT", path, tag, "set-mirror", "Enable a domain's mirror, or change its retention period or password", endpoint.ScopeAdmin)), h.setMirror)
-	endpoint.Register(a, customerOnly(endpoint.Operation("DELETE", path, tag, "remove-mirror", "Disable a domain's mirror and destroy its copies", endpoint.ScopeAdmin)), h.removeMirror)
-	endpoint.Register(a, customerOnly(endpoint.Operation("POST", path+"/send", tag, "send-mirror", "Redeliver mirrored mail from a time range in the background; get-mirror reports the progress", endpoint.ScopeAdmin)), h.resend)
+	const path = "/domains/{domain}/mirror"
+	g := endpoint.NewGroup(a, "mirrors")
+	customerOnly := g.ForAccount(endpoint.ByDomain).NotForPartners()
+	g.ForAccount(endpoint.ByCaller).WithReadScope().Handle("GET", "/mirrors", "list-mirrors",
+		"List domains with a mirror (encrypted copies of their mail), as JSON lines of Mirror", h.listMirrors)
+	g.ForAccount(endpoint.ByDomain).WithReadScope().Handle("GET", path, "get-mirror", "Get a domain's mirror and the available options", h.getMirror)
+	customerOnly.Handle("PUT", path, "set-mirror", "Enable a domain's mirror, or change its retention period or password", h.setMirror)
+	customerOnly.Handle("DELETE", path, "remove-mirror", "Disable a domain's mirror and destroy its copies", h.removeMirror)
+	customerOnly.Handle("POST", path+"/send", "send-mirror",
+		"Redeliver mirrored mail from a time range in the background; get-mirror reports the progress", h.resend)
 }
 
 // Service stores encrypted copies of mail. See mirror.Service for the methods.

@@ -44,19 +44,15 @@ type moveResponse = endpoint.Response[wire.Move]
 
 // Register adds the move endpoints to the API. None of them is open to customers or partners.
 func (h *Handler) Register(a huma.API) {
-	read := func(path, id, summary string) huma.Operation {
-		return endpoint.Operation("GET", path, "moves", id, summary, endpoint.ScopeRead)
-	}
-	change := func(method, path, id, summary string) huma.Operation {
-		return endpoint.RequireRecentLogin(endpoint.Operation(method, path, "moves", id, summary, endpoint.ScopeAdmin))
-	}
-	endpoint.Register(a, read("/moves", "list-moves", "List the moves from and to this cluster, as JSON lines of Move"), withService(h, h.list))
-	endpoint.Register(a, read("/moves/{login}", "get-move", "Get an account's latest move"), withService(h, h.get))
-	endpoint.Register(a, change("PUT", "/moves/{login}", "start-move", "Move an account to another cluster"), withService(h, h.start))
-	endpoint.Register(a, change("POST", "/moves/{login}/cancel", "cancel-move", "Cancel a move"), withService(h, h.cancel))
-	endpoint.Register(a, change("DELETE", "/moves/{login}/forwarding", "end-move-forwarding", "Stop forwarding a moved account's mail"), withService(h, h.endForwarding))
-	endpoint.Register(a, endpoint.ForMoveSource(change("POST", "/incoming-moves/{step}", "receive-move",
-		"Receive an account from another cluster. The protocol is internal to bsmtpd")), withService(h, h.receive))
+	g := endpoint.NewGroup(a, "moves")
+	change := g.RequireRecentLogin()
+	g.WithReadScope().Handle("GET", "/moves", "list-moves", "List the moves from and to this cluster, as JSON lines of Move", withService(h, h.list))
+	g.WithReadScope().Handle("GET", "/moves/{login}", "get-move", "Get an account's latest move", withService(h, h.get))
+	change.Handle("PUT", "/moves/{login}", "start-move", "Move an account to another cluster", withService(h, h.start))
+	change.Handle("POST", "/moves/{login}/cancel", "cancel-move", "Cancel a move", withService(h, h.cancel))
+	change.Handle("DELETE", "/moves/{login}/forwarding", "end-move-forwarding", "Stop forwarding a moved account's mail", withService(h, h.endForwarding))
+	change.ForMoveSource().Handle("POST", "/incoming-moves/{step}", "receive-move",
+		"Receive an account from another cluster. The protocol is internal to bsmtpd", withService(h, h.receive))
 }
 
 // withService wraps a handler so that it fails if the server has no Service.

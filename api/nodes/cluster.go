@@ -86,22 +86,24 @@ type ClusterHandler struct {
 
 // RegisterCluster adds the cluster endpoints to the API.
 func (h *ClusterHandler) RegisterCluster(a huma.API) {
-	const tag = "cluster"
-	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/cluster", tag, "cluster", "Get the cluster members and their status", endpoint.ScopeRead)), h.clusterState)
-	endpoint.Register(a, endpoint.Operation("GET", "/cluster/tokens", tag, "list-cluster-tokens", "List join tokens, without their secrets", endpoint.ScopeAdmin), h.listClusterTokens)
-	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/cluster/tokens", tag, "make-cluster-token", "Create a join token", endpoint.ScopeAdmin))), h.createClusterToken)
-	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("DELETE", "/cluster/tokens/{id}", tag, "drop-cluster-token", "Revoke a join token", endpoint.ScopeAdmin)), h.revokeClusterToken)
-	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("DELETE", "/cluster/members/{node}", tag, "remove-member", "Remove a node and revoke its certificates; rejoining requires an empty data directory and a new token", endpoint.ScopeAdmin)), h.removeMember)
-	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/cluster/transfer", tag, "transfer", "Transfer leadership to another node", endpoint.ScopeAdmin)), h.transferLeadership)
-	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/cluster/rotate", tag, "rotate", "Rotate the cluster CA", endpoint.ScopeAdmin))), h.rotateCA)
-	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/cluster/snapshot", tag, "snapshot", "Take a snapshot and compact this node's Raft log", endpoint.ScopeAdmin)), h.snapshot)
-	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("POST", "/cluster/adopt", tag, "adopt-cluster", "Make this cluster the owner of its backups, account moves and object store", endpoint.ScopeAdmin)), h.adopt)
-	finalize := endpoint.Operation("POST", "/cluster/finalize", tag, "finalize", "Finalize an upgrade, after which it cannot be rolled back", endpoint.ScopeAdmin)
-	endpoint.Register(a, finalize, h.finalize)
-	backup := endpoint.Operation("GET", "/cluster/backup", tag, "backup", "Download a consistent online backup. The "+wire.BackupBytes+" header contains its size and the "+wire.BackupSHA256+
-		" trailer its SHA-256; without that trailer the backup is incomplete. A node with encryption at rest sends the "+wire.BackupEncrypted+
-		" header instead of the size, and describes the contents in the "+wire.BackupAbout+" trailer", endpoint.ScopeAdmin)
-	endpoint.Register(a, endpoint.RequireRecentLogin(backup), h.backup)
+	g := endpoint.NewGroup(a, "cluster")
+	stale := g.WithFreshness(endpoint.AllowStale)
+	stale.WithReadScope().Handle("GET", "/cluster", "cluster", "Get the cluster members and their status", h.clusterState)
+	g.Handle("GET", "/cluster/tokens", "list-cluster-tokens", "List join tokens, without their secrets", h.listClusterTokens)
+	stale.RequireRecentLogin().Handle("POST", "/cluster/tokens", "make-cluster-token", "Create a join token", h.createClusterToken)
+	stale.Handle("DELETE", "/cluster/tokens/{id}", "drop-cluster-token", "Revoke a join token", h.revokeClusterToken)
+	stale.Handle("DELETE", "/cluster/members/{node}", "remove-member",
+		"Remove a node and revoke its certificates; rejoining requires an empty data directory and a new token", h.removeMember)
+	stale.Handle("POST", "/cluster/transfer", "transfer", "Transfer leadership to another node", h.transferLeadership)
+	stale.RequireRecentLogin().Handle("POST", "/cluster/rotate", "rotate", "Rotate the cluster CA", h.rotateCA)
+	stale.Handle("POST", "/cluster/snapshot", "snapshot", "Take a snapshot and compact this node's Raft log", h.snapshot)
+	g.RequireRecentLogin().Handle("POST", "/cluster/adopt", "adopt-cluster",
+		"Make this cluster the owner of its backups, account moves and object store", h.adopt)
+	g.Handle("POST", "/cluster/finalize", "finalize", "Finalize an upgrade, after which it cannot be rolled back", h.finalize)
+	g.RequireRecentLogin().Handle("GET", "/cluster/backup", "backup",
+		"Download a consistent online backup. The "+wire.BackupBytes+" header contains its size and the "+wire.BackupSHA256+
+			" trailer its SHA-256; without that trailer the backup is incomplete. A node with encryption at rest sends the "+wire.BackupEncrypted+
+			" header instead of the size, and describes the contents in the "+wire.BackupAbout+" trailer", h.backup)
 }
 
 func (h *ClusterHandler) clusterState(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Cluster], error) {

@@ -12,9 +12,9 @@ import (
 
 // RegisterKey adds the key endpoints to the API.
 func (h *ClusterHandler) RegisterKey(a huma.API) {
-	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/key/exchange", "status", "exchange-key",
+	endpoint.NewGroup(a, "status").WithFreshness(endpoint.AllowStale).RequireRecentLogin().Handle("POST", "/key/exchange", "exchange-key",
 		"Rotate this node's encryption key to the first key from its key file or command, with a new data key; "+
-			"files are re-encrypted in the background", endpoint.ScopeAdmin))), h.rotateKey)
+			"files are re-encrypted in the background", h.rotateKey)
 }
 
 func (h *ClusterHandler) rotateKey(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Encryption], error) {

@@ -44,8 +44,11 @@ type TraceHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *TraceHandler) Register(a huma.API) {
-	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/live", "status", "live", "List the open SMTP sessions and traffic counters of all nodes", endpoint.ScopeRead)), h.listLive)
-	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/trace", "status", "trace", "Trace matching SMTP sessions live on all nodes, without credentials or message content, as JSON lines of TraceLine", endpoint.ScopeAdmin)), h.trace)
+	g := endpoint.NewGroup(a, "status")
+	g.WithFreshness(endpoint.AllowStale).WithReadScope().Handle("GET", "/live", "live",
+		"List the open SMTP sessions and traffic counters of all nodes", h.listLive)
+	g.WithFreshness(endpoint.AllowStale).Handle("GET", "/trace", "trace",
+		"Trace matching SMTP sessions live on all nodes, without credentials or message content, as JSON lines of TraceLine", h.trace)
 }
 
 var errNoSessions = mail.Fail(mail.NotFound, "this server has no SMTP sessions")

@@ -41,23 +41,21 @@ var errNoService = mail.Fail(mail.Conflict, "this server does not support object
 
 // Register adds the object storage endpoints to the API.
 func (h *Handler) Register(a huma.API) {
-	change := func(verb, summary string) huma.Operation {
-		return endpoint.RequireRecentLogin(endpoint.Operation("POST", "/objects/"+verb, "objects", verb+"-objects", summary, endpoint.ScopeAdmin))
-	}
+	g := endpoint.NewGroup(a, "objects").Under("/objects")
+	change := g.RequireRecentLogin()
 	simple := func(verb, summary string, do func(Service, context.Context) error) {
-		endpoint.Register(a, change(verb, summary), func(ctx context.Context, _ *struct{}) (*statusResponse, error) {
+		change.Handle("POST", "/"+verb, verb+"-objects", summary, func(ctx context.Context, _ *struct{}) (*statusResponse, error) {
 			return h.change(ctx, verb, do)
 		})
 	}
-	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale,
-		endpoint.Operation("GET", "/objects", "objects", "get-objects", "Show the state of object storage", endpoint.ScopeRead)), h.status)
+	g.WithFreshness(endpoint.AllowStale).WithReadScope().Handle("GET", "", "get-objects", "Show the state of object storage", h.status)
 	simple("enable", "Check the configured object store and start moving old mail to it", Service.Enable)
 	simple("compact", "Start freeing the space of deleted mail in the object store", Service.Compact)
 	simple("disable", "Stop using a drained object store", Service.Disable)
 	simple("adopt", "Make this cluster the owner of the object store, after a rescue or salvage", func(s Service, ctx context.Context) error {
 		return s.Adopt(ctx, endpoint.CallerOf(ctx).Name)
 	})
-	endpoint.Register(a, change("drain", "Start moving all mail from the object store back to the nodes"), h.drain)
+	change.Handle("POST", "/drain", "drain-objects", "Start moving all mail from the object store back to the nodes", h.drain)
 }
 
 func (h *Handler) status(ctx context.Context, _ *struct{}) (*statusResponse, error) {

@@ -38,14 +38,11 @@ type ActionHandler struct {
 // Register adds the handler's endpoints to the API.
 func (h *ActionHandler) Register(a huma.API) {
 	const supportNote = "Support can only release outbound mail that is held as spam, and sees no subjects."
-	preview := endpoint.Operation("POST", "/messages/selections", "messages", "select-messages",
-		"Preview the messages that an action would affect: count, owners and subjects", endpoint.ScopeAdmin)
-	act := endpoint.Operation("POST", "/messages/actions", "messages", "act-on-messages",
-		"Hold, release, retry, bounce, remove, requeue, purge or rescan messages, by ID or filter; returns JSON lines of Progress", endpoint.ScopeAdmin)
-	preview.Description = supportNote
-	act.Description = supportNote
-	endpoint.Register(a, endpoint.PartlyForSupport(preview), h.selectMessages)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.PartlyForSupport(act)), h.actOnMessages)
+	g := endpoint.NewGroup(a, "messages")
+	g.WithNote(supportNote).PartlyForSupport().Handle("POST", "/messages/selections", "select-messages",
+		"Preview the messages that an action would affect: count, owners and subjects", h.selectMessages)
+	g.WithNote(supportNote).PartlyForSupport().ForAccount(endpoint.ByCaller).Handle("POST", "/messages/actions", "act-on-messages",
+		"Hold, release, retry, bounce, remove, requeue, purge or rescan messages, by ID or filter; returns JSON lines of Progress", h.actOnMessages)
 }
 
 var actionsByName = map[string]spool.Action{"hold": spool.ActHold, "release": spool.ActRelease, "retry": spool.ActRetry,
@@ -318,7 +315,7 @@ func (w *actionWorker) runByFilter(m *Matcher) error {
 			items = make([]spool.Item, 0, spool.MaxItems)
 		}
 	}
-	if err != nil && mail.KindOf(err) != mail.Broken {
+	if endpoint.IsFatal(err) {
 		return err
 	}
 	if derr := w.applyBatch(items); derr != nil {
@@ -422,7 +419,7 @@ func (h *ActionHandler) describeActiveDelivery(items []spool.Item) string {
 }
 
 func (w *actionWorker) abortError(err error) error {
-	return &mail.Error{Kind: mail.KindOf(err), Err: fmt.Errorf("stopped after %d messages: %w", w.Done, err)}
+	return mail.Failf(mail.KindOf(err), "stopped after %d messages: %w", w.Done, err)
 }
 
 // recordResult adds the result of one batch to the progress counts. It writes a mail log line per message only if

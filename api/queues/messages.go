@@ -39,14 +39,13 @@ type MessageHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *MessageHandler) Register(a huma.API) {
-	const tag = "messages"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/messages", tag, "list-messages", "List matching messages, as JSON lines of QueueRow", endpoint.ScopeRead)), h.listMessages)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/messages/{id}", tag, "get-message", "Get the details of a message", endpoint.ScopeRead)), h.getMessage)
-	bodyOp := endpoint.Operation("GET", "/messages/{id}/body", tag, "get-body", "Get the content or headers of a message", endpoint.ScopeAdmin)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, bodyOp), h.getBody)
-	exportOp := endpoint.Operation("POST", "/messages/exports", tag, "export-messages",
-		"Export messages with their envelopes, by ID or filter, as JSON lines of ExportLine", endpoint.ScopeAdmin)
-	endpoint.Register(a, exportOp, h.exportMessages)
+	g := endpoint.NewGroup(a, "messages")
+	byCaller := g.ForAccount(endpoint.ByCaller)
+	byCaller.WithReadScope().Handle("GET", "/messages", "list-messages", "List matching messages, as JSON lines of QueueRow", h.listMessages)
+	byCaller.WithReadScope().Handle("GET", "/messages/{id}", "get-message", "Get the details of a message", h.getMessage)
+	byCaller.Handle("GET", "/messages/{id}/body", "get-body", "Get the content or headers of a message", h.getBody)
+	g.Handle("POST", "/messages/exports", "export-messages",
+		"Export messages with their envelopes, by ID or filter, as JSON lines of ExportLine", h.exportMessages)
 }
 
 // CursorSep separates the queue name from the message ID in a pagination cursor.
@@ -259,7 +258,7 @@ func (h *MessageHandler) getMessage(ctx context.Context, in *endpoint.IDPath) (*
 		}
 		out.Queues = append(out.Queues, sum)
 	}
-	return &endpoint.Response[wire.Message]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 // maxHeaderBytes limits how much of a message's header is read or returned.

@@ -56,7 +56,7 @@ func (h *Handler) previewQueues(ctx context.Context, in *previewQuery) (_ *endpo
 		unread -= q.Messages
 	}
 	if err != nil || unread <= MaxQuickScan {
-		return &endpoint.Response[wire.QueuesPreview]{Body: out}, err
+		return endpoint.Respond(out), err
 	}
 	now := h.Node.Now().Std()
 	for _, size := range first {
@@ -73,5 +73,5 @@ func (h *Handler) previewQueues(ctx context.Context, in *previewQuery) (_ *endpo
 		}
 		out.Rows = append(out.Rows, *sum)
 	}
-	return &endpoint.Response[wire.QueuesPreview]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }

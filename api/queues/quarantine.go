@@ -26,11 +26,13 @@ type QuarantineHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *QuarantineHandler) Register(a huma.API) {
-	const tag = "quarantine"
-	endpoint.Register(a, endpoint.ForQuarantineUser(endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/quarantine", tag, "list-quarantine", "List quarantined messages, as JSON lines of Quarantined", endpoint.ScopeRead))), h.listQuarantine)
-	endpoint.Register(a, endpoint.ForQuarantineUser(endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/quarantine/{id}", tag, "get-quarantined", "Get a quarantined message with a preview, once for each account that has it in quarantine", endpoint.ScopeAdmin))), h.getQuarantined)
-	endpoint.Register(a, endpoint.ForSpamRelease(endpoint.ForQuarantineUser(endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("POST", "/quarantine/actions", tag, "act-on-quarantine",
-		"Release or remove quarantined messages, by ID or filter; returns JSON lines of Progress", endpoint.ScopeAdmin)))), h.actOnQuarantine)
+	byCaller := endpoint.NewGroup(a, "quarantine").ForAccount(endpoint.ByCaller)
+	byCaller.ForQuarantineUser().WithReadScope().Handle("GET", "/quarantine", "list-quarantine",
+		"List quarantined messages, as JSON lines of Quarantined", h.listQuarantine)
+	byCaller.ForQuarantineUser().Handle("GET", "/quarantine/{id}", "get-quarantined",
+		"Get a quarantined message with a preview, once for each account that has it in quarantine", h.getQuarantined)
+	byCaller.ForQuarantineUser().ForSpamRelease().Handle("POST", "/quarantine/actions", "act-on-quarantine",
+		"Release or remove quarantined messages, by ID or filter; returns JSON lines of Progress", h.actOnQuarantine)
 }
 
 func (h *QuarantineHandler) listQuarantine(ctx context.Context, in *struct {
@@ -114,7 +116,7 @@ func (h *QuarantineHandler) getQuarantined(ctx context.Context, in *endpoint.IDP
 	if err := h.Messages.auditView(ctx, hits, false); err != nil { // the preview is often the whole message
 		return nil, err
 	}
-	return &endpoint.Response[[]wire.Quarantined]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 // addPreview adds a message's From and Subject headers and the start of its text to out.

@@ -30,18 +30,20 @@ type Handler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *Handler) Register(a huma.API) {
-	const tag = "queues"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/queues", tag, "list-queues", "List queues with their age distribution, like qshape, as JSON lines of QueueSummary", endpoint.ScopeRead)), h.listQueues)
-	endpoint.Register(a, endpoint.Operation("GET", "/queues/preview", tag, "preview-queues", "Get the totals and the largest queues without reading every message", endpoint.ScopeRead), h.previewQueues)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("POST", "/queues/retry", tag, "retry-queues", "Retry several or all queues now; returns JSON lines of Progress", endpoint.ScopeHelpdesk)), h.retryQueues)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByQueue, endpoint.Operation("GET", "/queues/{kind}/{name}", tag, "get-queue", "Get a queue", endpoint.ScopeRead)), h.getQueue)
-	holdOp := func(verb, summary string) huma.Operation {
-		op := endpoint.Operation("POST", "/queues/{kind}/{name}/"+verb, tag, verb+"-queue", summary, endpoint.ScopeAdmin)
-		return endpoint.ForSupport(endpoint.ForAccount(endpoint.ByQueue, op))
-	}
-	endpoint.Register(a, holdOp("hold", "Put a queue on hold, including mail that arrives later"), h.holdQueue)
-	endpoint.Register(a, holdOp("release", "Release a queue; individually held messages stay on hold"), h.releaseQueue)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByQueue, endpoint.Operation("POST", "/queues/{kind}/{name}/retry", tag, "retry-queue", "Retry a queue now", endpoint.ScopeHelpdesk)), h.retryQueue)
+	g := endpoint.NewGroup(a, "queues")
+	g.ForAccount(endpoint.ByCaller).WithReadScope().Handle("GET", "/queues", "list-queues",
+		"List queues with their age distribution, like qshape, as JSON lines of QueueSummary", h.listQueues)
+	g.WithReadScope().Handle("GET", "/queues/preview", "preview-queues",
+		"Get the totals and the largest queues without reading every message", h.previewQueues)
+	g.ForAccount(endpoint.ByCaller).WithScope(endpoint.ScopeHelpdesk).Handle("POST", "/queues/retry", "retry-queues",
+		"Retry several or all queues now; returns JSON lines of Progress", h.retryQueues)
+	g.ForAccount(endpoint.ByQueue).WithReadScope().Handle("GET", "/queues/{kind}/{name}", "get-queue", "Get a queue", h.getQueue)
+	g.ForAccount(endpoint.ByQueue).ForSupport().Handle("POST", "/queues/{kind}/{name}/hold", "hold-queue",
+		"Put a queue on hold, including mail that arrives later", h.holdQueue)
+	g.ForAccount(endpoint.ByQueue).ForSupport().Handle("POST", "/queues/{kind}/{name}/release", "release-queue",
+		"Release a queue; individually held messages stay on hold", h.releaseQueue)
+	g.ForAccount(endpoint.ByQueue).WithScope(endpoint.ScopeHelpdesk).Handle("POST", "/queues/{kind}/{name}/retry", "retry-queue",
+		"Retry a queue now", h.retryQueue)
 }
 
 // QueuePath holds the path parameters that identify a queue.
@@ -193,7 +195,7 @@ func (h *Handler) getQueue(ctx context.Context, in *QueuePath) (*endpoint.Respon
 	if err != nil {
 		return nil, err
 	}
-	return &endpoint.Response[wire.QueueSummary]{Body: *sum}, nil
+	return endpoint.Respond(*sum), nil
 }
 
 func (h *Handler) holdQueue(ctx context.Context, in *struct {

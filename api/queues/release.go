@@ -95,7 +95,7 @@ func (r *releaser) prepare(ctx context.Context, item spool.Item) (*spool.Release
 		return nil, err
 	}
 	holder, err := r.h.Node.Directory().Account(item.Queue.Login())
-	if err != nil && mail.KindOf(err) != mail.Broken {
+	if endpoint.IsFatal(err) {
 		return nil, err
 	}
 	var forwards []*forwardPlan
@@ -105,7 +105,7 @@ func (r *releaser) prepare(ctx context.Context, item spool.Item) (*spool.Release
 			continue
 		}
 		d, err := r.h.Node.Directory().Lookup(to.Address)
-		if err != nil && mail.KindOf(err) != mail.Broken {
+		if endpoint.IsFatal(err) {
 			return nil, err
 		}
 		if fwd, err := r.planForward(&msg, to, d, out); err != nil {

@@ -129,7 +129,7 @@ func (w *actionWorker) filterPermitted(items []spool.Item) ([]spool.Item, error)
 	var out []spool.Item
 	for _, item := range items {
 		msg, ok, err := w.h.Node.Spool().Message(item.Queue, item.ID)
-		if err != nil && mail.KindOf(err) != mail.Broken {
+		if endpoint.IsFatal(err) {
 			return nil, err
 		}
 		if endsRuleHold && w.cmd.Action.AppliesToTrash() {
@@ -181,7 +181,7 @@ func (w *actionWorker) filterSoleRecipient(recipient mail.Address, items []spool
 	var out []spool.Item
 	for _, item := range items {
 		msg, ok, err := w.h.Node.Spool().Message(item.Queue, item.ID)
-		if err != nil && mail.KindOf(err) != mail.Broken {
+		if endpoint.IsFatal(err) {
 			return nil, err
 		}
 		if ok && (len(msg.To) != 1 || !hasRecipient(&msg, recipient)) {

@@ -245,7 +245,7 @@ func (s *Search) findInAllQueues(m *Matcher, after Cursor, suspensions Suspensio
 					if record, ok, err = rd.Queue(msg.Queue); err != nil {
 						*errp = err
 					}
-					if err != nil && mail.KindOf(err) != mail.Broken {
+					if endpoint.IsFatal(err) {
 						return
 					}
 				}

@@ -112,11 +112,11 @@ func (h *ActionHandler) selectMessages(ctx context.Context, in *struct{ Body wir
 				sel.add(&match)
 			}
 		}
-		if err != nil && mail.KindOf(err) != mail.Broken {
+		if endpoint.IsFatal(err) {
 			return nil, err
 		}
 	}
-	return &endpoint.Response[wire.Selection]{Body: sel.build()}, nil
+	return endpoint.Respond(sel.build()), nil
 }
 
 // selectionBuilder summarizes the messages that an action would affect.

@@ -20,10 +20,11 @@ type SuspensionHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *SuspensionHandler) Register(a huma.API) {
-	const tag = "delivery"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/delivery/suspensions", tag, "list-suspensions", "List delivery suspensions", endpoint.ScopeRead)), h.listSuspensions)
-	endpoint.Register(a, endpoint.Operation("POST", "/delivery/suspensions", tag, "suspend", "Suspend delivery; mail is still accepted and queued", endpoint.ScopeAdmin), h.suspend)
-	endpoint.Register(a, endpoint.Operation("DELETE", "/delivery/suspensions", tag, "resume", "Resume suspended delivery", endpoint.ScopeAdmin), h.Resume)
+	g := endpoint.NewGroup(a, "delivery")
+	g.ForAccount(endpoint.ByCaller).WithReadScope().Handle("GET", "/delivery/suspensions", "list-suspensions",
+		"List delivery suspensions", h.listSuspensions)
+	g.Handle("POST", "/delivery/suspensions", "suspend", "Suspend delivery; mail is still accepted and queued", h.suspend)
+	g.Handle("DELETE", "/delivery/suspensions", "resume", "Resume suspended delivery", h.Resume)
 }
 
 func (h *SuspensionHandler) listSuspensions(ctx context.Context, _ *struct{}) (*endpoint.Response[[]wire.Suspension], error) {
@@ -41,7 +42,7 @@ func (h *SuspensionHandler) listSuspensions(ctx context.Context, _ *struct{}) (*
 				FromImport: r.IsFromImport()})
 		}
 	}
-	return &endpoint.Response[[]wire.Suspension]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 func (h *SuspensionHandler) parseScope(text string) (spool.SuspensionScope, error) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 
+	"bsmtpd/api/endpoint"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -32,7 +33,7 @@ func (w *actionWorker) trainingSamples(items []spool.Item) (samples []spool.Item
 	}
 	for _, item := range items {
 		m, ok, err := w.h.Node.Spool().Message(item.Queue, item.ID)
-		if err != nil && mail.KindOf(err) != mail.Broken {
+		if endpoint.IsFatal(err) {
 			return nil, err
 		}
 		if err != nil || !ok {

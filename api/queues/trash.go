@@ -46,7 +46,7 @@ func (s *Search) listTrash(c endpoint.Caller, in *queuesQuery) *huma.StreamRespo
 				q.RoundAges.Count(now.Sub(m.Arrived))
 			}
 		}
-		if err != nil && mail.KindOf(err) != mail.Broken {
+		if endpoint.IsFatal(err) {
 			return err
 		}
 		for i, name := range slices.Sorted(maps.Keys(byQueue)) {

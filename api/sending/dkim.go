@@ -26,13 +26,15 @@ type DKIMHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *DKIMHandler) Register(a huma.API) {
-	const tag, path = "relay", "/domains/{domain}/dkim"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", path, tag, "get-dkim", "Get a domain's DKIM keys and the DNS records to publish", endpoint.ScopeRead)), h.getDKIM)
-	endpoint.Register(a, endpoint.Operation("GET", "/dkim", tag, "list-dkim", "List domains with DKIM keys, as JSON lines of DKIM, without DNS lookups", endpoint.ScopeRead), h.listDKIM)
-	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("POST", path, tag, "add-dkim", "Generate a DKIM key; it becomes active once its DNS record is published", endpoint.ScopeAdmin)), h.addDKIM)
-	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("PUT", path+"/{selector}", tag, "import-dkim", "Import an existing DKIM key; it becomes active once its DNS record is published", endpoint.ScopeAdmin)), h.importDKIM)
-	endpoint.Register(a, endpoint.Operation("POST", path+"/{selector}/sign", tag, "sign-dkim", "Activate a DKIM key whose DNS record is published", endpoint.ScopeAdmin), h.activateDKIM)
-	endpoint.Register(a, endpoint.Operation("DELETE", path+"/{selector}", tag, "remove-dkim", "Remove a DKIM key; the selector all removes every key of the domain", endpoint.ScopeAdmin), h.removeDKIM)
+	const path = "/domains/{domain}/dkim"
+	g := endpoint.NewGroup(a, "relay")
+	g.ForAccount(endpoint.ByDomain).WithReadScope().Handle("GET", path, "get-dkim", "Get a domain's DKIM keys and the DNS records to publish", h.getDKIM)
+	g.WithReadScope().Handle("GET", "/dkim", "list-dkim", "List domains with DKIM keys, as JSON lines of DKIM, without DNS lookups", h.listDKIM)
+	g.RequireRecentLogin().Handle("POST", path, "add-dkim", "Generate a DKIM key; it becomes active once its DNS record is published", h.addDKIM)
+	g.RequireRecentLogin().Handle("PUT", path+"/{selector}", "import-dkim",
+		"Import an existing DKIM key; it becomes active once its DNS record is published", h.importDKIM)
+	g.Handle("POST", path+"/{selector}/sign", "sign-dkim", "Activate a DKIM key whose DNS record is published", h.activateDKIM)
+	g.Handle("DELETE", path+"/{selector}", "remove-dkim", "Remove a DKIM key; the selector all removes every key of the domain", h.removeDKIM)
 }
 
 // SelectorPath holds the path parameters that identify a DKIM key.

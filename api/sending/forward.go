@@ -35,19 +35,17 @@ type ForwardHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *ForwardHandler) Register(a huma.API) {
-	const tag, path = "forwards", "/forwards/{from}"
-	endpoint.Register(a, endpoint.ForMailboxUser(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/forwards", tag, "list-forwards", "List an account's forwards, as JSON lines of Forward", endpoint.ScopeRead))), h.listForwards)
-	change := func(method, path, id, summary string) huma.Operation {
-		op := endpoint.Operation(method, path, tag, id, summary, endpoint.ScopeAdmin)
-		return endpoint.NotForPartners(endpoint.ForMailboxUser(endpoint.ForAccount(bySource, op)))
-	}
-	endpoint.Register(a, change("PUT", path, "put-forward", "Forward mail for a customer's address or domain"), h.putForward)
-	endpoint.Register(a, change("POST", path+"/resume", "resume-forward", "Resume skipped destinations of a forward"), h.resumeForward)
-	endpoint.Register(a, change("DELETE", path, "remove-forward", "Remove a forward"), h.removeForward)
-	endpoint.Register(a, endpoint.Operation("GET", "/forwards", tag, "list-all-forwards", "List the forwards of all accounts, as JSON lines of Forward", endpoint.ScopeRead), h.listAllForwards)
-	importOp := endpoint.Operation("POST", "/import/forwards", tag, "import-forwards", "Add or replace forwards from CSV; returns JSON lines of Progress", endpoint.ScopeAdmin)
-	importOp.RequestBody = endpoint.FileBody("text/csv")
-	endpoint.Register(a, importOp, h.importForwards)
+	const path = "/forwards/{from}"
+	g := endpoint.NewGroup(a, "forwards")
+	change := g.ForAccount(bySource).ForMailboxUser().NotForPartners()
+	g.ForAccount(endpoint.ByLogin).ForMailboxUser().WithReadScope().Handle("GET", "/accounts/{login}/forwards", "list-forwards",
+		"List an account's forwards, as JSON lines of Forward", h.listForwards)
+	change.Handle("PUT", path, "put-forward", "Forward mail for a customer's address or domain", h.putForward)
+	change.Handle("POST", path+"/resume", "resume-forward", "Resume skipped destinations of a forward", h.resumeForward)
+	change.Handle("DELETE", path, "remove-forward", "Remove a forward", h.removeForward)
+	g.WithReadScope().Handle("GET", "/forwards", "list-all-forwards", "List the forwards of all accounts, as JSON lines of Forward", h.listAllForwards)
+	g.WithFile("text/csv").Handle("POST", "/import/forwards", "import-forwards",
+		"Add or replace forwards from CSV; returns JSON lines of Progress", h.importForwards)
 }
 
 // Forwarder is the part of the mail forwarding service that the API uses.

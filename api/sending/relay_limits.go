@@ -20,9 +20,11 @@ import (
 
 // RegisterLimits adds the limit endpoints to the API.
 func (h *ServerHandler) RegisterLimits(a huma.API) {
-	const tag, path = "relay", "/accounts/{login}"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", path+"/relay-limits", tag, "get-relay-limits", "Get an account's sending limits and current usage", endpoint.ScopeRead)), h.getRelayLimits)
-	endpoint.Register(a, endpoint.Operation("PUT", path+"/relay-servers/{server}/status", tag, "set-relay-status", "Set a sending server's reputation status", endpoint.ScopeAdmin), h.setRelayStatus)
+	const path = "/accounts/{login}"
+	g := endpoint.NewGroup(a, "relay")
+	g.ForAccount(endpoint.ByLogin).WithReadScope().Handle("GET", path+"/relay-limits", "get-relay-limits",
+		"Get an account's sending limits and current usage", h.getRelayLimits)
+	g.Handle("PUT", path+"/relay-servers/{server}/status", "set-relay-status", "Set a sending server's reputation status", h.setRelayStatus)
 }
 
 func (h *ServerHandler) getRelayLimits(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.RelayLimits], error) {

@@ -46,12 +46,18 @@ type RequestHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *RequestHandler) Register(a huma.API) {
-	const tag, path = "relay", "/accounts/{login}/relay-requests"
-	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("POST", "/accounts/{login}/relay-servers", tag, "add-relay-server", "Add a sending account or one of the account's own IP addresses, or request another address", endpoint.ScopeAdmin))), h.addServer)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", path, tag, "list-relay-requests", "List an account's pending and recently refused requests for sending servers, as JSON lines of RelayRequest", endpoint.ScopeRead)), h.listRequests)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("DELETE", path+"/{ip}", tag, "withdraw-relay-request", "Withdraw a pending request for a sending server", endpoint.ScopeAdmin)), h.withdraw)
-	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("POST", path+"/{ip}/decision", tag, "decide-relay-request", "Approve or refuse a request for a sending server, and notify the customer", endpoint.ScopeAdmin)), h.decide)
-	endpoint.Register(a, endpoint.Operation("GET", "/relay/requests", tag, "list-pending-relay-requests", "List the pending requests of all accounts for sending servers, as JSON lines of RelayRequest", endpoint.ScopeRead), h.listPending)
+	const path = "/accounts/{login}/relay-requests"
+	g := endpoint.NewGroup(a, "relay")
+	byLogin := g.ForAccount(endpoint.ByLogin)
+	byLogin.RequireRecentLogin().Handle("POST", "/accounts/{login}/relay-servers", "add-relay-server",
+		"Add a sending account or one of the account's own IP addresses, or request another address", h.addServer)
+	byLogin.WithReadScope().Handle("GET", path, "list-relay-requests",
+		"List an account's pending and recently refused requests for sending servers, as JSON lines of RelayRequest", h.listRequests)
+	byLogin.Handle("DELETE", path+"/{ip}", "withdraw-relay-request", "Withdraw a pending request for a sending server", h.withdraw)
+	g.RequireRecentLogin().Handle("POST", path+"/{ip}/decision", "decide-relay-request",
+		"Approve or refuse a request for a sending server, and notify the customer", h.decide)
+	g.WithReadScope().Handle("GET", "/relay/requests", "list-pending-relay-requests",
+		"List the pending requests of all accounts for sending servers, as JSON lines of RelayRequest", h.listPending)
 }
 
 // RequestPath identifies a request in an endpoint's path.

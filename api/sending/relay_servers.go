@@ -38,14 +38,15 @@ type AccountLister interface {
 
 // RegisterRelay adds the relay endpoints to the API.
 func (h *ServerHandler) RegisterRelay(a huma.API) {
-	const tag, path = "relay", "/accounts/{login}/relay-servers"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", path, tag, "list-relay-servers", "List an account's servers that may relay outbound mail, as JSON lines of RelayServer", endpoint.ScopeRead)), h.listRelayServers)
-	listAll := endpoint.Operation("GET", "/relay/servers", tag, "list-all-relay-servers",
-		"List the servers of all accounts that may relay outbound mail, as JSON lines of RelayServer", endpoint.ScopeRead)
-	endpoint.Register(a, endpoint.ForPartner(endpoint.ForAccount(endpoint.ByCaller, listAll)), h.listAllRelayServers)
-	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("PUT", path+"/{server}", tag, "put-relay-server", "Register a sending server by IP address", endpoint.ScopeAdmin)), h.putRelayServer)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("DELETE", path+"/{server}", tag, "remove-relay-server", "Revoke a server's permission to relay", endpoint.ScopeAdmin)), h.removeRelayServer)
-	endpoint.Register(a, endpoint.Operation("GET", "/relay/pool", tag, "relay-pool", "List the outbound source IPs and their status", endpoint.ScopeRead), h.Addresses.RelayPool)
+	const path = "/accounts/{login}/relay-servers"
+	g := endpoint.NewGroup(a, "relay")
+	g.ForAccount(endpoint.ByLogin).WithReadScope().Handle("GET", path, "list-relay-servers",
+		"List an account's servers that may relay outbound mail, as JSON lines of RelayServer", h.listRelayServers)
+	g.ForAccount(endpoint.ByCaller).ForPartner().WithReadScope().Handle("GET", "/relay/servers", "list-all-relay-servers",
+		"List the servers of all accounts that may relay outbound mail, as JSON lines of RelayServer", h.listAllRelayServers)
+	g.RequireRecentLogin().Handle("PUT", path+"/{server}", "put-relay-server", "Register a sending server by IP address", h.putRelayServer)
+	g.ForAccount(endpoint.ByLogin).Handle("DELETE", path+"/{server}", "remove-relay-server", "Revoke a server's permission to relay", h.removeRelayServer)
+	g.WithReadScope().Handle("GET", "/relay/pool", "relay-pool", "List the outbound source IPs and their status", h.Addresses.RelayPool)
 }
 
 func (h *ServerHandler) serverToWire(c endpoint.Caller, r relay.Server) any {

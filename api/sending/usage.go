@@ -30,8 +30,8 @@ type UsageHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *UsageHandler) Register(a huma.API) {
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/usage", "usage", "list-usage",
-		"List monthly traffic and charges per account, including removed accounts, as JSON lines of Usage", endpoint.ScopeRead)), h.listUsage)
+	endpoint.NewGroup(a, "usage").ForAccount(endpoint.ByCaller).WithReadScope().Handle("GET", "/usage", "list-usage",
+		"List monthly traffic and charges per account, including removed accounts, as JSON lines of Usage", h.listUsage)
 }
 
 func (h *UsageHandler) listUsage(ctx context.Context, in *struct{ wire.UsageFilter }) (*huma.StreamResponse, error) {

@@ -24,11 +24,13 @@ type SourceHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *SourceHandler) Register(a huma.API) {
-	const tag = "delivery"
-	endpoint.Register(a, endpoint.Operation("GET", "/delivery/announcements", tag, "list-announcements", "List source IP announcements and their progress", endpoint.ScopeRead), h.listAnnouncements)
-	endpoint.Register(a, endpoint.Operation("POST", "/delivery/announcements", tag, "announce", "Notify all customers by email of additional source IPs", endpoint.ScopeAdmin), h.announce)
-	endpoint.Register(a, endpoint.Operation("DELETE", "/delivery/announcements", tag, "withdraw", "Withdraw a source IP announcement", endpoint.ScopeAdmin), h.withdraw)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/delivery/sources", "delivery", "sources", "List the source IPs used for delivery to customers, with sample server and firewall configuration", endpoint.ScopeRead))), h.listSources)
+	g := endpoint.NewGroup(a, "delivery")
+	g.WithReadScope().Handle("GET", "/delivery/announcements", "list-announcements",
+		"List source IP announcements and their progress", h.listAnnouncements)
+	g.Handle("POST", "/delivery/announcements", "announce", "Notify all customers by email of additional source IPs", h.announce)
+	g.Handle("DELETE", "/delivery/announcements", "withdraw", "Withdraw a source IP announcement", h.withdraw)
+	g.WithFreshness(endpoint.AllowStale).ForAccount(endpoint.ByCaller).WithReadScope().Handle("GET", "/delivery/sources", "sources",
+		"List the source IPs used for delivery to customers, with sample server and firewall configuration", h.listSources)
 }
 
 // UpcomingSource is an announced source IP and the date from which it will be used.

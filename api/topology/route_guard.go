@@ -69,7 +69,7 @@ func (t *Addresses) NewRouteGuard(ctx context.Context, acct *directory.Account, 
 	guard := &smtpclient.RouteGuard{Customer: slices.Clone(acct.Addresses)}
 	now, lifetime := endpoint.SessionClock(t.Node)
 	presence, err := t.Node.Directory().Presence(acct.Login, now, lifetime)
-	if err != nil && mail.KindOf(err) != mail.Broken {
+	if endpoint.IsFatal(err) {
 		return nil, err
 	}
 	for _, session := range presence.Sessions {

@@ -45,23 +45,26 @@ type EventHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *EventHandler) Register(a huma.API) {
-	const tag = "events"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/events", tag, "list-events", "List an account's events in order, starting after a cursor", endpoint.ScopeRead)), h.listEvents)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/feed", tag, "get-feed", "Get the status of an account's event feed", endpoint.ScopeRead)),
-		func(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.Feed], error) {
+	g := endpoint.NewGroup(a, "events")
+	byLogin := g.ForAccount(endpoint.ByLogin)
+	byLogin.WithReadScope().Handle("GET", "/accounts/{login}/events", "list-events",
+		"List an account's events in order, starting after a cursor", h.listEvents)
+	byLogin.WithReadScope().Handle("GET", "/accounts/{login}/feed", "get-feed",
+		"Get the status of an account's event feed", func(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.Feed], error) {
 			return h.getFeed(in.Login)
 		})
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("PUT", "/accounts/{login}/feed", tag, "set-feed", "Enable or disable an account's event feed", endpoint.ScopeAdmin)), h.setFeed)
-	endpoint.Register(a, endpoint.Operation("GET", "/feeds", tag, "get-feeds", "Get the global event feed setting", endpoint.ScopeRead),
-		func(context.Context, *struct{}) (*endpoint.Response[wire.Feed], error) { return h.getGlobalFeed() })
-	endpoint.Register(a, endpoint.Operation("PUT", "/feeds", tag, "set-feeds", "Enable events for all accounts, or use the per-account settings", endpoint.ScopeAdmin), h.setGlobalFeed)
-	endpoint.Register(a, endpoint.Operation("PUT", "/feeds/pause", tag, "pause-feeds", "Pause all events and webhooks, or resume them", endpoint.ScopeAdmin), h.pauseFeeds)
-	h.registerWebhooks(a, tag)
+	byLogin.Handle("PUT", "/accounts/{login}/feed", "set-feed", "Enable or disable an account's event feed", h.setFeed)
+	g.WithReadScope().Handle("GET", "/feeds", "get-feeds",
+		"Get the global event feed setting", func(context.Context, *struct{}) (*endpoint.Response[wire.Feed], error) { return h.getGlobalFeed() })
+	g.Handle("PUT", "/feeds", "set-feeds", "Enable events for all accounts, or use the per-account settings", h.setGlobalFeed)
+	g.Handle("PUT", "/feeds/pause", "pause-feeds", "Pause all events and webhooks, or resume them", h.pauseFeeds)
+	h.registerWebhooks(g)
 }
 
 func (h *EventHandler) getGlobalFeed() (*endpoint.Response[wire.Feed], error) {
 	global, used, err := h.Events.Reader().GlobalState()
-	return &endpoint.Response[wire.Feed]{Body: wire.Feed{On: global.Enabled, All: global.Enabled, Used: used, Paused: h.Events.Ready() != nil, Types: events.KindFilter(events.Kinds()).Strings()}}, err
+	return endpoint.Respond(wire.Feed{On: global.Enabled, All: global.Enabled, Used: used, Paused: h.Events.Ready() != nil,
+		Types: events.KindFilter(events.Kinds()).Strings()}), err
 }
 
 func (h *EventHandler) getFeed(login mail.Login) (*endpoint.Response[wire.Feed], error) {
@@ -154,7 +157,7 @@ func (h *EventHandler) listEvents(ctx context.Context, in *EventQuery) (*endpoin
 			out.Events = append(out.Events, h.eventToWire(endpoint.CallerOf(ctx), f.Login, &page.Events[i]))
 		}
 	}
-	return &endpoint.Response[wire.Events]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 // startPosition returns the feed position for the cursor after or, if that is empty, for reading the last events.

@@ -36,14 +36,13 @@ type HistoryHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *HistoryHandler) Register(a huma.API) {
-	const tag = "history"
-	endpoint.Register(a, endpoint.ForMailboxUser(endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/history", tag, "search-history",
-		"Search inbound and outbound mail history, including rejected attempts, newest first, as JSON lines of HistoryRow", endpoint.ScopeRead))), h.searchHistory)
-	endpoint.Register(a, endpoint.ForMailboxUser(endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/history/{id}", tag, "get-history", "Get a history entry with all its events", endpoint.ScopeRead))), h.getHistory)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/history/stats", tag, "get-filter-stats", "Count inbound mail by filter verdict and day", endpoint.ScopeRead)), h.getFilterStats)
-	report := endpoint.Operation("PUT", "/history/{id}/report", tag, "report-history",
-		"Report a received message as spam or not spam, or withdraw the report", endpoint.ScopeAdmin)
-	endpoint.Register(a, endpoint.ForMailboxUser(endpoint.ForAccount(endpoint.ByCaller, report)), h.reportHistory)
+	byCaller := endpoint.NewGroup(a, "history").ForAccount(endpoint.ByCaller)
+	byCaller.ForMailboxUser().WithReadScope().Handle("GET", "/history", "search-history",
+		"Search inbound and outbound mail history, including rejected attempts, newest first, as JSON lines of HistoryRow", h.searchHistory)
+	byCaller.ForMailboxUser().WithReadScope().Handle("GET", "/history/{id}", "get-history", "Get a history entry with all its events", h.getHistory)
+	byCaller.WithReadScope().Handle("GET", "/history/stats", "get-filter-stats", "Count inbound mail by filter verdict and day", h.getFilterStats)
+	byCaller.ForMailboxUser().Handle("PUT", "/history/{id}/report", "report-history",
+		"Report a received message as spam or not spam, or withdraw the report", h.reportHistory)
 }
 
 func (h *HistoryHandler) searchHistory(ctx context.Context, in *struct {
@@ -268,7 +267,7 @@ func (h *HistoryHandler) getHistory(ctx context.Context, in *struct {
 	if len(out.Rows) == 0 {
 		return nil, mail.Failf(mail.NotFound, "history entry %s not found: it has expired, the mail did not belong to a customer, or the account has been removed", attemptID)
 	}
-	return &endpoint.Response[wire.History]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 // mirroredDomains returns the domains in which a message was delivered and whose mirror has a copy of it.

@@ -48,7 +48,7 @@ func (h *HistoryHandler) reportHistory(ctx context.Context, in *struct {
 	if err := h.Votes.Vote(ctx, vote); err != nil {
 		return nil, err
 	}
-	return &endpoint.Response[wire.SpamReportResult]{Body: wire.SpamReportResult{ID: e.AttemptID.String(), Account: e.Login, As: label}}, nil
+	return endpoint.Respond(wire.SpamReportResult{ID: e.AttemptID.String(), Account: e.Login, As: label}), nil
 }
 
 // entryToReport returns the entry that a report is about. A customer reaches only their own, not those of their user

@@ -50,7 +50,7 @@ func (h *HistoryHandler) getFilterStats(ctx context.Context, in *struct {
 		out.Days = append(out.Days, wire.FilterDay{Date: formatDay(day), VerdictCounts: countsToWire(counts)})
 	}
 	out.Total = countsToWire(total)
-	return &endpoint.Response[wire.FilterStats]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 func formatDay(d history.Day) string { return d.Start().Std().UTC().Format(time.DateOnly) }

@@ -18,20 +18,20 @@ import (
 	"bsmtpd/mail"
 )
 
-func (h *EventHandler) registerWebhooks(a huma.API, tag string) {
+func (h *EventHandler) registerWebhooks(g endpoint.Group) {
 	const listPath, itemPath = "/accounts/{login}/webhooks", "/accounts/{login}/webhooks/{webhook}"
 	// Partners cannot manage webhooks, because a partner's webhook would keep sending events after the customer
 	// left that partner.
-	customerOnly := func(op huma.Operation) huma.Operation {
-		return endpoint.NotForPartners(endpoint.ForAccount(endpoint.ByLogin, op))
-	}
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/webhooks", tag, "list-webhooks", "List webhooks, as JSON lines of Webhook", endpoint.ScopeRead)), h.listWebhooks)
-	endpoint.Register(a, endpoint.RequireRecentLogin(customerOnly(endpoint.Operation("POST", listPath, tag, "add-webhook", "Add a webhook for an account's future events; the secret is returned only once", endpoint.ScopeAdmin))), h.addWebhook)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", itemPath, tag, "get-webhook", "Get a webhook and its recent deliveries", endpoint.ScopeRead)), h.getWebhook)
-	endpoint.Register(a, customerOnly(endpoint.Operation("DELETE", itemPath, tag, "remove-webhook", "Remove a webhook", endpoint.ScopeAdmin)), h.removeWebhook)
-	endpoint.Register(a, customerOnly(endpoint.Operation("POST", itemPath+"/calls", tag, "try-webhook", "Send a test event to a webhook, or redeliver an event", endpoint.ScopeAdmin)), h.testWebhook)
-	endpoint.Register(a, endpoint.RequireRecentLogin(customerOnly(endpoint.Operation("POST", itemPath+"/rotate", tag, "rotate-webhook", "Rotate a webhook's secret; the new secret is returned only once", endpoint.ScopeAdmin))), h.rotateWebhook)
-	endpoint.Register(a, customerOnly(endpoint.Operation("POST", itemPath+"/resume", tag, "resume-webhook", "Resume a webhook from where it stopped", endpoint.ScopeAdmin)), h.resumeWebhook)
+	customerOnly := g.ForAccount(endpoint.ByLogin).NotForPartners()
+	g.ForAccount(endpoint.ByCaller).WithReadScope().Handle("GET", "/webhooks", "list-webhooks", "List webhooks, as JSON lines of Webhook", h.listWebhooks)
+	customerOnly.RequireRecentLogin().Handle("POST", listPath, "add-webhook",
+		"Add a webhook for an account's future events; the secret is returned only once", h.addWebhook)
+	g.ForAccount(endpoint.ByLogin).WithReadScope().Handle("GET", itemPath, "get-webhook", "Get a webhook and its recent deliveries", h.getWebhook)
+	customerOnly.Handle("DELETE", itemPath, "remove-webhook", "Remove a webhook", h.removeWebhook)
+	customerOnly.Handle("POST", itemPath+"/calls", "try-webhook", "Send a test event to a webhook, or redeliver an event", h.testWebhook)
+	customerOnly.RequireRecentLogin().Handle("POST", itemPath+"/rotate", "rotate-webhook",
+		"Rotate a webhook's secret; the new secret is returned only once", h.rotateWebhook)
+	customerOnly.Handle("POST", itemPath+"/resume", "resume-webhook", "Resume a webhook from where it stopped", h.resumeWebhook)
 }
 
 // WebhookPath holds the path parameters that identify a webhook.
@@ -110,7 +110,7 @@ func (h *EventHandler) getWebhook(ctx context.Context, in *WebhookPath) (*endpoi
 	for i := range attempts {
 		out.Calls = append(out.Calls, attemptToWire(ctx, hook.Login, &attempts[i]))
 	}
-	return &endpoint.Response[wire.Webhook]{Body: out}, err
+	return endpoint.Respond(out), err
 }
 
 // changeWebhook proposes a command and returns the updated webhook. A non-nil secret is included in the response.
@@ -188,7 +188,7 @@ func (h *EventHandler) testWebhook(ctx context.Context, in *struct {
 		}
 	}
 	attempt, err := h.Events.DeliverNow(ctx, hook, &e, endpoint.CallerOf(ctx).Name)
-	return &endpoint.Response[wire.WebhookDelivery]{Body: attemptToWire(ctx, hook.Login, &attempt)}, err
+	return endpoint.Respond(attemptToWire(ctx, hook.Login, &attempt)), err
 }
 
 func (h *EventHandler) rotateWebhook(ctx context.Context, in *struct {

@@ -40,31 +40,27 @@ type Handler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *Handler) Register(a huma.API) {
-	customerOp := func(method, path, id, summary string) huma.Operation {
-		return endpoint.NotForStaff(endpoint.ForMailboxUser(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation(method, "/accounts/{login}/mail"+path, "webmail", id, summary, endpoint.ScopeAdmin))))
-	}
-	inboxOp := func(method, path, id, summary string) huma.Operation {
-		return endpoint.ForInboxUser(customerOp(method, path, id, summary))
-	}
 	const messagePath = "/folders/{folder}/letters/{uid}"
-	endpoint.Register(a, inboxOp("GET", "", "get-mailbox", "Get an account's folders and storage usage"), h.getMailbox)
-	endpoint.Register(a, customerOp("POST", "/folders", "add-folder", "Create a folder"), h.addFolder)
-	endpoint.Register(a, customerOp("POST", "/folders/{folder}/actions", "act-on-letters", "Flag, move or delete messages in a folder; a failed request may be partially applied"), h.actOnMessages)
-	endpoint.Register(a, inboxOp("GET", "/folders/{folder}/letters", "list-letters", "List or search the messages in a folder, newest first"), h.listMessages)
-	endpoint.Register(a, inboxOp("GET", messagePath, "get-letter", "Get a decoded message without marking it as read"), h.getMessage)
-	endpoint.Register(a, inboxOp("GET", messagePath+"/html", "get-letter-html", "Get a message as sanitized HTML for a sandboxed frame"), h.getMessageHTML)
-	endpoint.Register(a, inboxOp("GET", messagePath+"/source", "get-letter-source", "Download the raw message"), h.getMessageSource)
-	endpoint.Register(a, inboxOp("GET", messagePath+"/files/{part}", "get-letter-file", "Download an attachment"), h.getAttachment)
-	draft := inboxOp("GET", "/draft", "get-draft", "Get a prefilled draft for a new message, a reply or a forward, or a saved draft; nothing is stored")
-	upload := inboxOp("POST", "/uploads", "upload-file", "Keep the file in the request body on this node, as an attachment for a message to save or send")
-	endpoint.Register(a, draft, h.getDraft)
-	endpoint.Register(a, upload, h.uploadFile)
-	save := customerOp("POST", "/drafts", "save-draft", "Save a message in the Drafts folder, replacing its earlier version")
-	send := inboxOp("POST", "/send", "send-letter", "Send a message as an authenticated submission from the account, to all recipients or none")
+	customer := endpoint.NewGroup(a, "webmail").Under("/accounts/{login}/mail").ForAccount(endpoint.ByLogin).ForMailboxUser().NotForStaff()
+	inbox := customer.ForInboxUser()
+	inbox.Handle("GET", "", "get-mailbox", "Get an account's folders and storage usage", h.getMailbox)
+	customer.Handle("POST", "/folders", "add-folder", "Create a folder", h.addFolder)
+	customer.Handle("POST", "/folders/{folder}/actions", "act-on-letters",
+		"Flag, move or delete messages in a folder; a failed request may be partially applied", h.actOnMessages)
+	inbox.Handle("GET", "/folders/{folder}/letters", "list-letters", "List or search the messages in a folder, newest first", h.listMessages)
+	inbox.Handle("GET", messagePath, "get-letter", "Get a decoded message without marking it as read", h.getMessage)
+	inbox.Handle("GET", messagePath+"/html", "get-letter-html", "Get a message as sanitized HTML for a sandboxed frame", h.getMessageHTML)
+	inbox.Handle("GET", messagePath+"/source", "get-letter-source", "Download the raw message", h.getMessageSource)
+	inbox.Handle("GET", messagePath+"/files/{part}", "get-letter-file", "Download an attachment", h.getAttachment)
+	inbox.Handle("GET", "/draft", "get-draft",
+		"Get a prefilled draft for a new message, a reply or a forward, or a saved draft; nothing is stored", h.getDraft)
+	inbox.Handle("POST", "/uploads", "upload-file",
+		"Keep the file in the request body on this node, as an attachment for a message to save or send", h.uploadFile)
 	const maxBodyBytes = 8 * mailview.MaxDraftBytes // a JSON escape can take six bytes per character
-	save.MaxBodyBytes, send.MaxBodyBytes = maxBodyBytes, maxBodyBytes
-	endpoint.Register(a, save, h.saveDraft)
-	endpoint.Register(a, send, h.sendMessage)
+	customer.WithMaxBody(maxBodyBytes).Handle("POST", "/drafts", "save-draft",
+		"Save a message in the Drafts folder, replacing its earlier version", h.saveDraft)
+	inbox.WithMaxBody(maxBodyBytes).Handle("POST", "/send", "send-letter",
+		"Send a message as an authenticated submission from the account, to all recipients or none", h.sendMessage)
 }
 
 // State is the state shared by a node's webmail requests. Create it with NewState.
