@@ -12,6 +12,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
+	"bsmtpd/test/remotetest"
 )
 
 // export returns the summary of an export, and the text or the error of each message by QUEUE:ID.
@@ -131,6 +132,20 @@ func TestExportContinuesAfterAnUnreadableMessage(t *testing.T) {
 	if !strings.HasPrefix(messages["account/jansen:"+damaged], "error: ") || !strings.HasSuffix(messages["account/jansen:"+intact], "Subject: 2\r\n\r\n") {
 		t.Errorf("exported %q", messages)
 	}
+}
+
+func TestExportReadsTheObjectStoreAndStopsIfThatIsDown(t *testing.T) {
+	store := &remotetest.Store{}
+	fx, stored, _ := newRemoteFixture(t, store)
+	store.Upload(t, remotetest.Direct(fx.apply), fx.Spool())
+	if _, messages := fx.export(wire.Export{All: true}); !strings.HasSuffix(messages["mailbox/jansen:"+stored], "needle\r\n") {
+		t.Errorf("exported %q", messages)
+	}
+	store.Stop()
+	var last error
+	for _, last = range fx.admin.ExportMessages(fx.ctx(), wire.Export{All: true, Path: "/srv"}) {
+	}
+	wantKind(t, last, mail.Unavailable, wire.ObjectStoreFailure)
 }
 
 func TestExportNeedsASelectionAndAnAuditRecord(t *testing.T) {

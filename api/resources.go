@@ -27,6 +27,7 @@ import (
 	"bsmtpd/api/webmail"
 	"bsmtpd/internal/spill"
 	"bsmtpd/mail"
+	"bsmtpd/server/mailbox"
 )
 
 // resources holds the endpoint handlers and the helpers that they share.
@@ -160,7 +161,7 @@ func (s *Server) connectResources() {
 	r.search = queues.Search{Node: d.Node, Streams: &r.streams}
 	r.messages = queues.MessageHandler{
 		Node: d.Node, Audit: d.Users, Log: s.log, ReleaseGuard: &r.releaseGuard, Search: &r.search,
-		Streams: &r.streams, Summarizer: &r.summarizer,
+		Streams: &r.streams, Summarizer: &r.summarizer, WithEnvelope: mailbox.WithEnvelope,
 	}
 	r.releaseGuard = queues.ReleaseGuard{Node: d.Node, WouldHold: d.WouldHold, Defaults: d.FilterDefaults}
 	r.quarantine = queues.QuarantineHandler{

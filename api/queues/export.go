@@ -16,7 +16,6 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
-	"bsmtpd/server/mailbox"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 )
@@ -252,7 +251,7 @@ func (e *export) sendData(h *Hit, buf []byte, emit func(any) error) ([]byte, err
 		return nil, err
 	}
 	defer stored.Close()
-	for r := mailbox.WithEnvelope(&h.Message, stored); ; {
+	for r := e.WithEnvelope(&h.Message, stored); ; {
 		n, err := r.Read(buf)
 		if err == io.EOF {
 			return buf[:n], nil

@@ -31,6 +31,8 @@ type MessageHandler struct {
 	Audit command.Proposer
 	Log   *slog.Logger
 
+	WithEnvelope func(m *spool.Message, stored io.Reader) io.Reader // prepends the envelope headers of an exported message
+
 	ReleaseGuard *ReleaseGuard
 	Search       *Search
 	Streams      *endpoint.Streamer
