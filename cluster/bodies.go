@@ -31,8 +31,8 @@ import (
 // state store and flushed.
 //
 // A segment is truncated when it is sealed, a snapshot covers it, and the other segments add up to LogBytes. When
-// disk space is low, the log keeps only the newest segment and the segments that no snapshot covers. See
-// doc/design/storage.md.
+// disk space is low, the log keeps only the newest segment and the segments that no snapshot covers. Segments also
+// expire (bodies_expiry.go). See doc/design/storage.md.
 
 // bodies is the component of a Node that reads message bodies from the Raft log and preserves them when the log is
 // truncated.
@@ -51,6 +51,8 @@ type bodies struct {
 	deletions       reclaim.Tracker     // decides when an idle node reclaims space
 	trimRequests    chan trimRequest    // see reclaimIdle
 	rekeyRequests   chan chan error     // see rekeyLog
+	logDue          dueTimer            // runs while a segment is expired
+	eraseDue        dueTimer            // runs while erasing the state store is due
 
 	// segmentLock, with capacity 1, is held while segments are retained, released or removed from the front of the
 	// log, and during a snapshot installation. It is acquired before stateLock.

@@ -4,53 +4,126 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
+	"sync/atomic"
 	"time"
 
+	"bsmtpd/cluster/bodies/bodystore"
 	"bsmtpd/cluster/consensus/snapshots"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
 
 	wal "github.com/hashicorp/raft-wal"
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// A customer with a mirror is promised that no one else can read their delivered mail. However, the Raft log holds
-// all mail in plaintext, for weeks on a quiet server. While any domain has a mirror, no log segment therefore gets
-// older than Options.MaxLogAge, and segments are not retained.
+// Deleting a message leaves its text in the Raft log and in the files of the state store. This file removes it from
+// both within the age limit (bodies.ageLimit).
 //
-// A segment is sealed after a quarter of MaxLogAge, and truncated half of MaxLogAge later. A node that is down for
-// less than that half can still catch up from the log. The last quarter is a margin for backups and followers that
-// pin the log, and for slow disks.
+// A segment is sealed after a quarter of the limit, and removed after three quarters, together with the delivered
+// mail in it. A node that is down for less than half of the limit can therefore still catch up from the log. The
+// state store is erased at the same interval. The last quarter is a margin for backups, followers that pin the log,
+// and slow disks.
 
-// logAgeChecks is the minimum number of age checks per Options.MaxLogAge.
-const logAgeChecks = 16
+const (
+	// maxLogAge is the age limit without a mirror. The command line and the manual state it as two days.
+	maxLogAge = 48 * time.Hour
 
-// age returns the time since a segment was created or sealed. If the clock was set back, the true age is unknown,
-// so a time in the future counts as equally far in the past.
+	// logAgeChecks is the minimum number of age checks per age limit.
+	logAgeChecks = 16
+
+	// gracePeriods is the number of grace periods per age limit. A late seal is followed by one, so that followers
+	// can catch up. So are a start, a snapshot installation and an attempt to erase the state store.
+	gracePeriods = 96
+
+	// erasedKey holds the mail.Time of the last entry that the state store had applied before it was erased.
+	erasedKey = spool.LocalPrefix + "erased"
+)
+
+// age returns the time since t. If the clock was set back, the true age is unknown, so a time in the future counts
+// as equally far in the past.
 func age(t time.Time) time.Duration { return time.Since(t).Abs() }
+
+// ageLimit returns how long deleted mail may stay on disk. A mirror shortens it, because its customer is promised
+// that no one else can read their delivered mail.
+func (n *bodies) ageLimit() time.Duration {
+	if n.HasMirrors() {
+		return min(n.opts.MirrorLogAge, maxLogAge)
+	}
+	return maxLogAge
+}
+
+// isExpired reports whether data that was written from the given time on is due for removal.
+func (n *bodies) isExpired(since time.Time) bool { return age(since) >= n.ageLimit()/4*3 }
+
+// isRetainedExpired is isExpired for a retained segment, whose record has no time. Sealing was the last write to it.
+func (n *bodies) isRetainedExpired(f bodystore.Segment) bool {
+	info, err := n.host.FS.Stat(path.Join(n.retained.Dir, f.Name()))
+	return err == nil && n.isExpired(info.ModTime().Add(-n.ageLimit()/4))
+}
+
+// canCopyOut reports whether the state store has room for the mail that is still queued in the given entries.
+func (n *bodies) canCopyOut(first, last uint64) bool {
+	live, err := n.Spool().Bodies().BytesInLog(first-1, last)
+	return err != nil || live == 0 || n.checkFreeSpace("a Raft log segment", live) == nil // the copy reports a read error
+}
+
+// dueTimer measures how long a job has been due without being done.
+type dueTimer struct{ since atomic.Pointer[time.Time] }
+
+func (t *dueTimer) set(isDue bool) {
+	if isDue {
+		t.since.CompareAndSwap(nil, new(time.Now()))
+	} else {
+		t.since.Store(nil)
+	}
+}
+
+func (t *dueTimer) exceeds(d time.Duration) bool {
+	since := t.since.Load()
+	return since != nil && time.Since(*since) > d
+}
+
+// hasExpiredSegment reports whether the oldest segment of the log, or the oldest retained one, is due for removal.
+func (n *bodies) hasExpiredSegment() bool {
+	if retained := n.retained.All(); len(retained) > 0 && n.isRetainedExpired(retained[0]) {
+		return true
+	}
+	if sealed, _ := n.logs.SealedSegments(); len(sealed) > 0 {
+		return n.isExpired(sealed[0].CreateTime)
+	}
+	tail, ok := n.logs.Tail()
+	return ok && n.isExpired(tail.CreateTime)
+}
 
 // truncateExpired seals and truncates the segments that have reached their age limit. Work that cannot be done now
 // is left for the next call.
 func (n *Node) truncateExpired() {
-	if !n.HasMirrors() {
-		return
-	}
-	if tail, ok := n.logs.Tail(); ok && age(tail.CreateTime) >= n.opts.MaxLogAge/4 {
+	limit := n.ageLimit()
+	if tail, ok := n.logs.Tail(); ok && age(tail.CreateTime) >= limit/4 {
 		n.logs.RequestSeal()
 		n.appendNoop() // sealing takes effect with the next entry
 		n.appendNoop() // the log must not be empty after truncation
 	}
 	epoch := n.streams.currentEpoch()
 	sealed, _ := n.logs.SealedSegments()
-	old := len(sealed)
-	for old > 0 && age(sealed[old-1].SealTime) < n.opts.MaxLogAge/2 {
-		old--
+	count := 0
+	for i, s := range sealed {
+		if n.isExpired(s.CreateTime) && age(s.SealTime) >= limit/gracePeriods {
+			count = i + 1
+		}
 	}
-	_, catchingUp := n.followerPin()
-	if old == 0 || n.isLogPinned() || (catchingUp || n.streams.hasOpen()) && age(sealed[0].SealTime) < n.opts.MaxLogAge/3*2 {
+	if count == 0 || n.isLogPinned() {
 		return
 	}
-	n.truncateEarly(sealed[:old], epoch, func(types.SegmentInfo) bool { return false })
-	n.ReclaimSpace() // erases mail that was copied out and has since been delivered
+	_, catchingUp := n.followerPin()
+	isNeeded := catchingUp || n.streams.hasOpen()
+	if isNeeded && !n.logDue.exceeds(limit/6) {
+		return
+	}
+	n.truncateEarly(sealed[:count], epoch, func(s types.SegmentInfo) bool { return !n.canCopyOut(s.MinIndex, s.MaxIndex) })
 }
 
 // truncateEarly removes the given segments one at a time, regardless of Options.LogBytes, until shouldStop returns
@@ -91,17 +164,34 @@ func (n *Node) appendNoop() {
 	}
 }
 
-// logAgeWarning returns a status warning if a domain has a mirror and truncation by age is overdue, or "".
-func (n *Node) logAgeWarning() string {
-	oldest, ok := n.logs.Tail()
-	overdue := ok && age(oldest.CreateTime) > n.opts.MaxLogAge
-	if sealed, _ := n.logs.SealedSegments(); len(sealed) > 0 && age(sealed[0].SealTime) > n.opts.MaxLogAge/4*3 {
-		oldest, overdue = sealed[0], true
+// eraseExpired erases the deleted records from the state store if that is due, and reports whether it has tried. It
+// runs in reclaimLoop.
+func (n *bodies) eraseExpired() (tried bool) {
+	var erased mail.Time // zero after a snapshot installation, which deletes mail without log entries
+	if v, _ := n.db.Get([]byte(erasedKey)); v != nil {
+		_ = kv.Decode(v, &erased) // without a readable record, erasing is due
 	}
-	if !overdue || !n.HasMirrors() {
+	isDue := n.isExpired(erased.Std())
+	n.eraseDue.set(isDue)
+	if !isDue || n.mustStopCompacting() {
+		return false
+	}
+	applied := n.AppliedTime()
+	complete, err := n.db.Erase(n.ctx, n.spareBytes(), n.mustStopCompacting)
+	if complete {
+		n.eraseDue.set(false)
+		err = n.writeLocal(func(tx kv.Tx) error { return tx.Set([]byte(erasedKey), kv.Encode(applied)) })
+	}
+	n.logReclaimError(err)
+	return true
+}
+
+// ageLimitWarning returns a status warning if deleted mail has outlived the age limit, or "".
+func (n *bodies) ageLimitWarning() string {
+	limit := n.ageLimit()
+	if !n.logDue.exceeds(limit/4) && !n.eraseDue.exceeds(limit/4) {
 		return ""
 	}
-	return fmt.Sprintf("the Raft log still holds plaintext mail from %s ago, although domains use MailMirror (node.raft.retention_time); "+
-		"truncation requires a leader; if this persists, check the node's log output",
-		age(oldest.CreateTime).Round(time.Minute))
+	return fmt.Sprintf("deleted mail is still on this node's disk after %s; erasing it requires a leader, free disk space and a pause between backups; "+
+		"if this persists, check the node's log output", mail.FormatDuration(limit))
 }

@@ -43,15 +43,14 @@ func (n *bodies) ReclaimOffloaded() {
 // reclaimOffloaded releases the retained segments that are nearly empty and, if compact is set, compacts the state
 // store.
 func (n *bodies) reclaimOffloaded(compact bool) {
-	mustStop := func() bool { return n.ctx.Err() != nil || n.Failed() != nil || n.ResourceShortage() != nil }
 	req := trimRequest{offloaded: true, complete: make(chan bool, 1)}
 	select {
 	case n.trimRequests <- req:
 		<-req.complete
 	case <-n.stop:
 	}
-	if compact && !mustStop() && !n.streams.hasOpen() {
-		n.compactBodies(mustStop)
+	if compact && !n.mustStopCompacting() {
+		n.compactBodies(n.mustStopCompacting)
 	}
 }
 
@@ -94,6 +93,7 @@ func (n *bodies) reclaimLoop() {
 	}
 	n.deletions.Add(reclaim.Everything, 0)
 	var compacted time.Time
+	graceStart := time.Now() // see gracePeriods
 	// Each of these is nil during its pause, after which the other channel of the pair fires.
 	offloadWake, offloadPause := n.offloadWake, (<-chan time.Time)(nil)
 	reclaimWake, reclaimPause := n.reclaimWake, (<-chan time.Time)(nil)
@@ -103,12 +103,15 @@ func (n *bodies) reclaimLoop() {
 			return
 		case <-ticker.C:
 			if now := n.streams.currentEpoch(); now != epoch { // a snapshot deletes mail without log entries
-				epoch = now
+				epoch, graceStart = now, time.Now()
 				n.deletions.Add(reclaim.Everything, 0)
 			}
 			if work, due := n.deletions.Due(time.Now()); due {
 				complete := n.reclaimIdle(work)
 				n.deletions.Done(time.Now(), work, complete)
+			}
+			if time.Since(graceStart) >= n.ageLimit()/gracePeriods && n.eraseExpired() {
+				graceStart = time.Now()
 			}
 		case <-offloadWake:
 			start := time.Now()
@@ -132,15 +135,19 @@ func (n *bodies) reclaimLoop() {
 
 func (n *bodies) logReclaimError(err error) {
 	if err != nil && n.ctx.Err() == nil {
-		n.log.Warn("cannot reclaim the disk space of deleted mail; retrying later", "error", err)
+		n.log.Warn("cannot remove deleted mail from the state store; retrying later", "error", err)
 	}
 }
 
-// mustPauseReclaim reports whether an idle node's reclaiming has to wait. An open stream still needs the deleted
+// mustStopCompacting reports whether compacting the state store has to wait. An open stream still needs the deleted
 // bodies.
+func (n *bodies) mustStopCompacting() bool {
+	return n.ctx.Err() != nil || n.Failed() != nil || n.ResourceShortage() != nil || n.streams.hasOpen()
+}
+
+// mustPauseReclaim reports whether an idle node's reclaiming has to wait.
 func (n *bodies) mustPauseReclaim() bool {
-	return n.ctx.Err() != nil || n.Failed() != nil || n.ResourceShortage() != nil ||
-		n.deletions.IsBusy(time.Now()) || n.streams.hasOpen()
+	return n.mustStopCompacting() || n.deletions.IsBusy(time.Now())
 }
 
 // trimRequest asks snapshotLoop to run trimLog, or releaseOffloaded if offloaded is set.

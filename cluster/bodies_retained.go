@@ -64,7 +64,7 @@ func (n *bodies) retainSegment(s types.SegmentInfo, lowSpace, force bool) (retai
 	if n.retained.Has(s.MinIndex) { // the node crashed between retention and truncation
 		return true, nil
 	}
-	if !force && n.HasMirrors() { // see bodies_expiry.go
+	if !force && n.isExpired(s.CreateTime) {
 		return false, nil
 	}
 	f, err := n.describeSegment(s)
@@ -111,9 +111,9 @@ func (n *bodies) updateRetainedMetric() {
 	n.metrics.retainedBytes.Set(float64(bytes))
 }
 
-// pruneRetained checks a batch of retained segments, or all of them if lowSpace is set, and releases the ones with
-// too little live data. Unless lowSpace is set, it does nothing while a stream pins the log, because a backup
-// includes the bodies of messages that are delivered while it runs.
+// pruneRetained checks a batch of retained segments, or all of them if lowSpace is set, and releases the ones that
+// are expired or have too little live data. Unless lowSpace is set, it does nothing while a stream pins the log,
+// because a backup includes the bodies of messages that are delivered while it runs.
 func (n *bodies) pruneRetained(lowSpace bool) {
 	if !lowSpace && n.streams.pinsLog() {
 		return
@@ -127,9 +127,10 @@ func (n *bodies) pruneRetained(lowSpace bool) {
 	var deferred []bodystore.Segment // released last: copying out needs the space that empty segments free
 	for _, f := range n.retained.NextBatch(count) {
 		liveBytes, err := n.Spool().Bodies().BytesInLog(f.MinIndex-1, f.MaxIndex)
+		isExpired := n.isRetainedExpired(f) && n.canCopyOut(f.MinIndex, f.MaxIndex)
 		switch {
 		case err != nil:
-		case liveBytes >= f.MinLiveBytes(lowSpace) && (lowSpace || !n.HasMirrors()):
+		case liveBytes >= f.MinLiveBytes(lowSpace) && !isExpired:
 			continue
 		case liveBytes > 0 && lowSpace:
 			deferred = append(deferred, f)

@@ -114,7 +114,7 @@ type Options struct {
 	StandaloneElectionTimeout time.Duration // election timeout of a standalone node; default 50 ms
 	SnapshotBytes             int64         // log bytes between snapshots; default 64 MiB
 	LogBytes                  int64         // log size to keep, at most 1/8 of the disk (bodies.go); default 1 GiB
-	MaxLogAge                 time.Duration // log age limit while a domain has a mirror (bodies_expiry.go); default 4 h
+	MirrorLogAge              time.Duration // log age limit while a domain has a mirror (bodies_expiry.go); default 4 h
 	SegmentBytes              int           // size of a log segment; default from raftlog.SegmentBytes
 	CacheBytes                int64         // see kv.Options
 	MemTableBytes             uint64
@@ -196,8 +196,8 @@ func (o Options) withDefaults() Options {
 	if o.LogBytes == 0 {
 		o.LogBytes = 1 << 30
 	}
-	if o.MaxLogAge == 0 {
-		o.MaxLogAge = 4 * time.Hour
+	if o.MirrorLogAge == 0 {
+		o.MirrorLogAge = 4 * time.Hour
 	}
 	if o.SegmentBytes == 0 {
 		o.SegmentBytes = raftlog.SegmentBytes(o.LogBytes, o.SnapshotBytes)

@@ -13,7 +13,7 @@ import (
 // at the next start. Between snapshots it expires, prunes and rekeys segments.
 func (n *Node) snapshotLoop() {
 	defer n.wg.Done()
-	ticker := time.NewTicker(min(pruneInterval, n.opts.MaxLogAge/logAgeChecks))
+	ticker := time.NewTicker(min(pruneInterval, n.opts.MirrorLogAge/logAgeChecks))
 	defer ticker.Stop()
 	if n.opts.manualCleanup {
 		ticker.Stop()
@@ -25,6 +25,7 @@ func (n *Node) snapshotLoop() {
 		case <-ticker.C:
 			n.truncateExpired()
 			n.pruneRetained(false)
+			n.logDue.set(n.hasExpiredSegment())
 		case done := <-n.rekeyRequests:
 			done <- n.rekeyStep()
 		case req := <-n.trimRequests:

@@ -76,9 +76,6 @@ func (n *Node) installSnapshot(meta *raft.SnapshotMeta, r io.Reader) error {
 // Segments with little live mail are included, because copying it needs disk space; pruneRetained releases them later.
 func (n *Node) retainableSegments(index uint64) []bodystore.Segment {
 	segments := slices.DeleteFunc(n.retained.All(), func(f bodystore.Segment) bool { return f.MaxIndex > index })
-	if mirrors, err := n.Mirrors().HasMirrors(); mirrors || err != nil { // see bodies_expiry.go
-		return segments
-	}
 	sealed, _ := n.logs.SealedSegments()
 	for _, s := range sealed {
 		if s.MaxIndex > min(index, n.logGuard.applied.load().Index) || n.retained.Has(s.MinIndex) {

@@ -219,7 +219,7 @@ func (n *Node) Warnings() (out wire.Warnings) {
 	out.AddDetailed(wire.TopicDamage, text, wire.WarningDetail{Cause: cause})
 	out.Add(wire.TopicDamage, n.bodyRepair.Warning(), n.dropWarning())
 	out.Add(wire.TopicDivergence, n.comparer.warning(), n.divergedPeersWarning())
-	out.Add(wire.TopicMirror, n.logAgeWarning())
+	out.Add(wire.TopicErasure, n.ageLimitWarning())
 	out.Add(wire.TopicDamage, n.keptWarnings()...)
 	out.Add(wire.TopicDivergence, n.recovery.warnings()...)
 	return out

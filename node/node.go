@@ -241,7 +241,7 @@ func (n *Node) openCluster() error {
 		IPPool: n.ipPoolStatus, SharedSettings: n.advertisedSettings, JoinSettings: n.joinSettings,
 		Sandbox: n.sandbox.Load, RPCHandlers: n.rpcHandlers(),
 		Settings: clusterSettings(c), ProviderDomains: c.Node.ProviderDomains, Delimiters: c.Node.Delimiters(), Keyring: keyring,
-		ApplyTimeout: c.Node.Raft.ApplyTimeout, StandaloneElectionTimeout: c.Node.Raft.Heartbeat, SnapshotBytes: int64(c.Node.Raft.SnapshotBytes), LogBytes: int64(c.Node.Raft.RetainBytes), MaxLogAge: c.Node.Raft.Retention,
+		ApplyTimeout: c.Node.Raft.ApplyTimeout, StandaloneElectionTimeout: c.Node.Raft.Heartbeat, SnapshotBytes: int64(c.Node.Raft.SnapshotBytes), LogBytes: int64(c.Node.Raft.RetainBytes), MirrorLogAge: c.Node.Raft.Retention,
 		CacheBytes: int64(store.CacheSize), MemTableBytes: uint64(store.MemtableSize), SimulatedTime: n.opts.SimulatedTime, Wall: n.opts.Wall, OpenFiles: files,
 		ObjectStore: n.objects.Store, CheckObjectStore: n.objects.Check, ObjectCacheBytes: n.objects.CacheBytes,
 		Log: n.log, Registry: n.reg, OnEffects: n.dispatchEffects, OnLeadership: n.leadership.set, Screen: n.screenRecovered, SignNotice: n.signNotice,

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -26,7 +27,8 @@ type disk struct {
 	mem *crashfs.FS
 	log *logDisk
 
-	linksLog bool // Raft log segments can be hard-linked, so that nodes retain them instead of copying mail out
+	linksLog  bool      // Raft log segments can be hard-linked, so that nodes retain them instead of copying mail out
+	linkTimes *sync.Map // modification times of the linked segments, by path, because the links are copies
 
 	ops      atomic.Int64
 	failAtOp atomic.Int64 // value of ops at which onFail is called; 0 for never
@@ -43,7 +45,7 @@ type disk struct {
 func newDisk() *disk { return newDiskFrom(crashfs.New(), newLogDisk()) }
 
 func newDiskFrom(mem *crashfs.FS, log *logDisk) *disk {
-	return &disk{FS: host.MemFS(mem), mem: mem, log: log}
+	return &disk{FS: host.MemFS(mem), mem: mem, log: log, linkTimes: &sync.Map{}}
 }
 
 // isLogFile reports whether name is in the Raft log directory.
@@ -55,7 +57,7 @@ const logDirName = dataDir + "/log"
 // and directory entry survives with a probability of percent in 100.
 func (d *disk) afterCrash(percent int, rng *rand.Rand) *disk {
 	next := newDiskFrom(d.mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng}), d.log.afterCrash(percent, rng))
-	next.linksLog = d.linksLog
+	next.linksLog, next.linkTimes = d.linksLog, d.linkTimes
 	return next
 }
 
@@ -153,7 +155,11 @@ func (d *disk) Stat(name string) (vfs.FileInfo, error) {
 	if isLogFile(name) {
 		return d.log.stat(name)
 	}
-	return d.FS.Stat(name)
+	info, err := d.FS.Stat(name)
+	if modTime, ok := d.linkTimes.Load(name); ok && err == nil {
+		return logFileInfo{name, info.Size(), modTime.(time.Time)}, nil
+	}
+	return info, err
 }
 
 // ReuseForWrite implements vfs.FS.
@@ -222,6 +228,9 @@ func (d *disk) Link(from, to string) error {
 	segment, err := d.log.open(from, false, false)
 	if err != nil {
 		return err
+	}
+	if info, err := segment.Stat(); err == nil {
+		d.linkTimes.Store(to, info.ModTime())
 	}
 	temp := "/" + path.Base(from)
 	f, err := d.FS.Create(temp, vfs.WriteCategoryUnspecified)

@@ -218,55 +218,8 @@ func TestNoCopyIsReadWithoutItsPasswordOrAnHourAfterItsTime(t *testing.T) {
 	})
 }
 
-// The Raft log limits are so large that size never triggers compaction. One message stays queued for longer than
-// the log's retention time.
-func TestDeliveredMailLeavesTheDiskInTime(t *testing.T) {
-	tier.Integration(t)
-	tier.NoRace(t)
-	t.Parallel()
-	RunWith(t, 1, func(c *config.Config) {
-		cheapPasswords(c)
-		c.Node.Raft.SnapshotBytes, c.Node.Raft.RetainBytes = 16<<20, 16<<20
-	}, func(w *World) {
-		dirsContaining := func(number int) (names []string) {
-			for name, data := range w.cluster.nodes[0].readAllFiles(dataDir) {
-				if bytes.Contains(data, fmt.Appendf(nil, "line 3 of letter %d\r\n", number)) {
-					names = append(names, path.Dir(name))
-				}
-			}
-			return names
-		}
-		w.AddAccount("jansen")
-		w.AddAccount("away")
-		w.SetOffline("away")
-		w.SendMail(1)
-		w.Sleep(5 * time.Hour)
-		if dirsContaining(1) == nil {
-			w.Fatalf("without a mirror the log is not kept, or the story does not find it")
-		}
-		w.setMirror(wire.SetMirror{Keep: "1d", Password: mirrorPassword})
-		w.SendMail(1)
-		w.must("post", w.Send(w.NewMessage(100_000, "away")))
-		w.Sleep(5 * time.Minute)
-		w.SendMail(1)
-		w.Sleep(4*time.Hour - 5*time.Minute)
-		if dirs := slices.Concat(dirsContaining(1), dirsContaining(2), dirsContaining(4)); len(dirs) > 0 || w.hasWarning("retention_time") {
-			w.reportViolation(11, "delivered mail remains in plaintext in %v", dirs)
-		}
-		w.Crash()
-		w.Restart()
-		w.SetOnline("away")
-		w.Sleep(2 * time.Hour)
-		if dirs := dirsContaining(3); len(dirs) > 0 || len(w.Server("away").Deliveries()) != 1 {
-			w.Errorf("what had waited is in %v", dirs)
-		}
-		if got, err := w.tryResend(wire.SendMirror{DryRun: true}); err != nil || got.Send != 2 {
-			w.Errorf("%+v, %v", got, err)
-		}
-	})
-}
-
-// The power fails at each step of sealing a Raft log segment because of its age, and of compacting it.
+// The power fails at each step of sealing a Raft log segment because of its age, of compacting it, and of
+// erasing the state store.
 func TestAPowerFailureDuringAgeBasedLogCompaction(t *testing.T) {
 	tier.Integration(t)
 	tier.NoRace(t)
@@ -280,7 +233,7 @@ func TestAPowerFailureDuringAgeBasedLogCompaction(t *testing.T) {
 				s := w.AddAccount("jansen")
 				w.SetOffline("jansen")
 				w.setMirror(wire.SetMirror{Password: mirrorPassword})
-				w.SendMail(2)
+				messages := w.SendMail(2)
 				w.Sleep(time.Duration(steps%2) * 150 * time.Second)
 				w.CrashAfter(1 + steps/2)
 				w.Sleep(2 * time.Minute)
@@ -291,9 +244,15 @@ func TestAPowerFailureDuringAgeBasedLogCompaction(t *testing.T) {
 				w.SetOnline("jansen")
 				w.nas.Login("jansen")
 				w.Sleep(time.Second)
-				if m := w.getMirror(); len(s.Deliveries()) != 3 || m.Copies != 3 || w.hasWarning("retention_time") {
+				if m := w.getMirror(); len(s.Deliveries()) != 3 || m.Copies != 3 {
 					w.Errorf("%d messages, %+v", len(s.Deliveries()), m)
 				}
+				w.CrashAfter(1 + steps)
+				w.Sleep(3*time.Minute + 15*time.Second)
+				w.Crash()
+				w.Restart()
+				w.Sleep(40 * time.Second)
+				w.wantErased(messages...)
 			})
 		})
 	}

@@ -15,6 +15,7 @@ const (
 	TopicDegraded        Topic = "degraded"
 	TopicCatchUp         Topic = "catch-up"
 	TopicDisk            Topic = "disk"
+	TopicErasure         Topic = "erasure"
 	TopicClock           Topic = "clock"
 	TopicNodeCertificate Topic = "node-certificate"
 	TopicVersions        Topic = "versions"

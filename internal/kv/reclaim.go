@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"maps"
-	"math"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -206,35 +205,46 @@ func (c *runCursor) close() {
 // RewriteBlobs rewrites the blob files in which enough values are deleted, one at a time, until stop returns true.
 // It does nothing if the live part of a file is larger than freeBytes. It reports whether it has finished. Calls
 // must not overlap.
+func (s *Store) RewriteBlobs(ctx context.Context, freeBytes int64, stop func() bool) (complete bool, err error) {
+	plan := s.planBlobRewrite(func(dead, size uint64) bool { return dead*ReclaimDivisor >= size })
+	return s.rewriteBlobs(ctx, plan, freeBytes, stop)
+}
+
+// blobPlan lists the blob files to rewrite.
+type blobPlan struct {
+	files        map[uint64]bool // by file number, which a rewrite changes
+	garbageRatio float64         // the deleted share of all blob files that remains afterward
+	needBytes    int64           // the size of the largest new file
+}
+
+// rewriteBlobs carries out a plan, and reports whether nothing is left that pebble is able to do.
 //
 // Pebble has no call for this. It rewrites the file with the largest deleted share for as long as the deleted share
-// of all files is above a target, so RewriteBlobs lowers that target for a while.
-func (s *Store) RewriteBlobs(ctx context.Context, freeBytes int64, stop func() bool) (complete bool, err error) {
-	target, needBytes := s.planBlobRewrite()
-	if needBytes == 0 {
+// of all files is above a target, so rewriteBlobs lowers that target for a while.
+func (s *Store) rewriteBlobs(ctx context.Context, plan blobPlan, freeBytes int64, stop func() bool) (complete bool, err error) {
+	policy := engineOf(s).blobs
+	if len(plan.files) == 0 {
 		return true, nil
 	}
-	if s.CheckBlobFooters(); !engineOf(s).blobs.enabled.Load() {
+	if s.CheckBlobFooters(); !policy.enabled.Load() {
 		return true, nil
 	}
-	if needBytes > freeBytes {
+	if plan.needBytes > freeBytes {
 		return false, nil
 	}
-	engineOf(s).blobs.futileAt.Store(nil) // other files may have become worthwhile
-	engineOf(s).blobs.target.Store(&target)
-	defer engineOf(s).blobs.target.Store(nil)
+	policy.futileAt.Store(nil) // other files may have become worthwhile
+	policy.target.Store(&plan.garbageRatio)
+	defer policy.target.Store(nil)
 	if err := s.Flush(); err != nil { // pebble picks compactions after a flush
 		return false, err
 	}
 	poll := time.NewTicker(blobRewritePoll)
 	defer poll.Stop()
-	for least, progressAt := uint64(math.MaxUint64), time.Now(); !stop(); {
-		m := engineOf(s).db.Metrics().BlobFiles
-		garbage := m.ValueSize - min(m.ValueSize, m.ReferencedValueSize)
-		if garbage < least {
-			least, progressAt = garbage, time.Now()
+	for rewrites, progressAt := int64(0), time.Now(); !stop(); {
+		if count := Metrics(s).Compact.BlobFileRewriteCount; count != rewrites {
+			rewrites, progressAt = count, time.Now()
 		}
-		if float64(garbage) <= target*float64(m.ValueSize) || engineOf(s).blobs.isPaused() || time.Since(progressAt) > blobRewriteStall {
+		if !s.hasBlobFile(plan.files) || policy.isPaused() || time.Since(progressAt) > blobRewriteStall {
 			return true, nil
 		}
 		select {
@@ -246,9 +256,8 @@ func (s *Store) RewriteBlobs(ctx context.Context, freeBytes int64, stop func() b
 	return false, nil
 }
 
-// planBlobRewrite returns the deleted share of all blob files that remains when the worthwhile ones have been
-// rewritten, and the size of the largest new file. That size is 0 if no file is worth rewriting.
-func (s *Store) planBlobRewrite() (garbageRatio float64, needBytes int64) {
+// planBlobRewrite selects blob files by the bytes of their deleted values and of all their values.
+func (s *Store) planBlobRewrite(isSelected func(dead, size uint64) bool) blobPlan {
 	version, release := pinVersion(engineOf(s).db, engineOf(s).db.DebugCurrentVersion)
 	defer release()
 	referenced := map[uint64]uint64{} // bytes by file ID
@@ -259,14 +268,30 @@ func (s *Store) planBlobRewrite() (garbageRatio float64, needBytes int64) {
 			}
 		}
 	}
+	plan := blobPlan{files: map[uint64]bool{}}
 	var total, garbage uint64
 	for f := range version.BlobFiles.All() {
 		size := f.Physical.ValueSize
 		live := min(size, referenced[uint64(f.FileID)])
-		if (size-live)*ReclaimDivisor >= size {
-			needBytes, size = max(needBytes, int64(live), 1), live
+		if isSelected(size-live, size) {
+			plan.files[uint64(f.Physical.FileNum)] = true
+			plan.needBytes = max(plan.needBytes, int64(live))
+			size = live
 		}
 		total, garbage = total+size, garbage+size-live
 	}
-	return float64(garbage+1) / float64(total+1), needBytes // one byte of margin for rounding
+	plan.garbageRatio = float64(garbage+1) / float64(total+1) // one byte of margin for rounding
+	return plan
+}
+
+// hasBlobFile reports whether one of the given file numbers is still in use.
+func (s *Store) hasBlobFile(numbers map[uint64]bool) bool {
+	version, release := pinVersion(engineOf(s).db, engineOf(s).db.DebugCurrentVersion)
+	defer release()
+	for f := range version.BlobFiles.All() {
+		if numbers[uint64(f.Physical.FileNum)] {
+			return true
+		}
+	}
+	return false
 }

@@ -30,6 +30,7 @@ type sortedTable struct {
 	size         int64 // bytes on disk, without blob files
 	rawSize      int64 // uncompressed bytes of its keys and of the values that are not in blob files
 	noTombstones bool  // false if that is not known
+	isClean      bool  // the file has one version of each key, and nothing outside keys
 
 	// blobs prepares the reading of values that are stored in blob files.
 	blobs func() (*blob.ValueFetcher, sstable.TableBlobContext)
@@ -46,7 +47,8 @@ func sortedRuns(s *Store) (runs [][]sortedTable, release func()) {
 			t := sortedTable{store: s, file: s.fs.PathJoin(s.dir, m.TableBacking.DiskFileNum.String()+".sst"),
 				keys: Range{bytes.Clone(m.Smallest().UserKey), successor(m.Largest().UserKey)}}
 			t.size, t.rawSize = int64(m.Size), int64(m.Size)
-			if m.StatsValid() { // pebble loads the statistics in the background
+			t.isClean = m.LargestSeqNum == 0 && !m.Virtual // a compaction zeroes the number of a key's only version
+			if m.StatsValid() {                            // pebble loads the statistics in the background
 				t.noTombstones = m.Stats.NumDeletions == 0
 				t.rawSize = int64(m.Stats.RawKeySize + m.Stats.RawValueSize)
 				for _, ref := range m.BlobReferences {

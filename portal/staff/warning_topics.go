@@ -74,6 +74,13 @@ var helpByTopic = map[wire.Topic]topicHelp{
 		Action:  "Alert an operator, immediately if this is an error. Look for unusually large queues: delivering their mail frees space.",
 		fixes:   []fixButton{purgeLink, staffLink("View queues", "/queues")},
 	},
+	wire.TopicErasure: {
+		Title:   "Deleted mail on disk",
+		Meaning: "A node erases delivered and deleted mail from its disk within two days, or sooner if a domain has a mirror. It has missed that deadline.",
+		Effect:  "Mail flows normally. Someone with access to the disk could read deleted mail for longer than promised.",
+		Action:  "Send an operator the text below today.",
+		fixes:   []fixButton{clusterLink},
+	},
 	wire.TopicClock: {
 		Title:   "Node clock",
 		Meaning: "The clock of one node differs from those of the others.",
@@ -377,7 +384,7 @@ var helpByTopic = map[wire.Topic]topicHelp{
 	},
 	wire.TopicMirror: {
 		Title:   "MailMirror",
-		Meaning: "MailMirror keeps encrypted copies of a domain's mail for a limited time. Copies are not being made, or old data or keys have not been destroyed in time.",
+		Meaning: "MailMirror keeps encrypted copies of a domain's mail for a limited time. Copies are not being made, or old keys have not been destroyed in time.",
 		Effect:  "Mail is delivered normally. Mail without a copy cannot be resent later, and old copies may remain readable for longer than promised.",
 		Action:  "Tell an operator today. After a restore, the customers below may need to set a new mirror password.",
 		fixes:   []fixButton{clusterLink},
