@@ -38,6 +38,10 @@ const (
 	// can catch up. So are a start, a snapshot installation and an attempt to erase the state store.
 	gracePeriods = 96
 
+	// eraseRestFactor is the ratio of the pause between two erasures of the state store to the duration of the first,
+	// below which a mirror's limit gives way to maxLogAge.
+	eraseRestFactor = 20
+
 	// erasedKey holds the mail.Time of the last entry that the state store had applied before it was erased.
 	erasedKey = spool.LocalPrefix + "erased"
 )
@@ -165,14 +169,17 @@ func (n *Node) appendNoop() {
 }
 
 // eraseExpired erases the deleted records from the state store if that is due, and reports whether it has tried. It
-// runs in reclaimLoop.
-func (n *bodies) eraseExpired() (tried bool) {
+// runs in reclaimLoop. A large store takes hours, so a mirror's shorter limit applies only if isRested is set.
+func (n *bodies) eraseExpired(isRested bool) (tried bool) {
 	var erased mail.Time // zero after a snapshot installation, which deletes mail without log entries
 	if v, _ := n.db.Get([]byte(erasedKey)); v != nil {
 		_ = kv.Decode(v, &erased) // without a readable record, erasing is due
 	}
-	isDue := n.isExpired(erased.Std())
+	isDue := age(erased.Std()) >= maxLogAge/4*3
 	n.eraseDue.set(isDue)
+	if !isDue && isRested {
+		isDue = n.isExpired(erased.Std())
+	}
 	if !isDue || n.mustStopCompacting() {
 		return false
 	}
@@ -189,7 +196,7 @@ func (n *bodies) eraseExpired() (tried bool) {
 // ageLimitWarning returns a status warning if deleted mail has outlived the age limit, or "".
 func (n *bodies) ageLimitWarning() string {
 	limit := n.ageLimit()
-	if !n.logDue.exceeds(limit/4) && !n.eraseDue.exceeds(limit/4) {
+	if !n.logDue.exceeds(limit/4) && !n.eraseDue.exceeds(maxLogAge/4) {
 		return ""
 	}
 	return fmt.Sprintf("deleted mail is still on this node's disk after %s; erasing it requires a leader, free disk space and a pause between backups; "+

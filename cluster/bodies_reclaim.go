@@ -93,7 +93,7 @@ func (n *bodies) reclaimLoop() {
 	}
 	n.deletions.Add(reclaim.Everything, 0)
 	var compacted time.Time
-	graceStart := time.Now() // see gracePeriods
+	graceStart, eraseTook := time.Now(), time.Duration(0) // see gracePeriods and eraseRestFactor
 	// Each of these is nil during its pause, after which the other channel of the pair fires.
 	offloadWake, offloadPause := n.offloadWake, (<-chan time.Time)(nil)
 	reclaimWake, reclaimPause := n.reclaimWake, (<-chan time.Time)(nil)
@@ -110,8 +110,9 @@ func (n *bodies) reclaimLoop() {
 				complete := n.reclaimIdle(work)
 				n.deletions.Done(time.Now(), work, complete)
 			}
-			if time.Since(graceStart) >= n.ageLimit()/gracePeriods && n.eraseExpired() {
-				graceStart = time.Now()
+			start, pause := time.Now(), time.Since(graceStart)
+			if pause >= n.ageLimit()/gracePeriods && n.eraseExpired(pause >= eraseRestFactor*eraseTook) {
+				graceStart, eraseTook = time.Now(), time.Since(start)
 			}
 		case <-offloadWake:
 			start := time.Now()

@@ -114,7 +114,7 @@ type Options struct {
 	StandaloneElectionTimeout time.Duration // election timeout of a standalone node; default 50 ms
 	SnapshotBytes             int64         // log bytes between snapshots; default 64 MiB
 	LogBytes                  int64         // log size to keep, at most 1/8 of the disk (bodies.go); default 1 GiB
-	MirrorLogAge              time.Duration // log age limit while a domain has a mirror (bodies_expiry.go); default 4 h
+	MirrorLogAge              time.Duration // age limit while a domain has a mirror (bodies_expiry.go); default 4 h
 	SegmentBytes              int           // size of a log segment; default from raftlog.SegmentBytes
 	CacheBytes                int64         // see kv.Options
 	MemTableBytes             uint64

@@ -234,26 +234,26 @@ func TestDeletedMailLeavesEveryNodeDespitePowerFailures(t *testing.T) {
 	}
 }
 
+// A node without a leader cannot seal its log.
 func TestOverdueErasureIsReported(t *testing.T) {
 	tier.Integration(t)
 	tier.NoRace(t)
 	t.Parallel()
-	RunWith(t, 1, func(c *config.Config) {
+	RunCluster(t, 2, 1, func(c *config.Config) {
 		cheapPasswords(c)
 		c.Node.Raft.Retention = 8 * time.Minute
 	}, func(w *World) {
 		w.AddAccount("jansen")
 		w.setMirror(wire.SetMirror{Password: mirrorPassword})
 		delivered := w.sendSized("jansen", 2000)
-
-		w.journal.allowError("low disk space")
-		w.SetDiskFree(1)
+		w.Sleep(time.Second)
+		w.cluster.nodes[1].Crash()
 		w.Sleep(10 * time.Minute)
 		if !w.hasWarning("deleted mail is still") {
-			w.Errorf("a full disk prevents erasing, without a warning")
+			w.Errorf("the log keeps delivered mail, without a warning")
 		}
-		w.SetDiskFree(diskBytes / 2)
-		w.Sleep(2 * time.Minute)
+		w.cluster.nodes[1].Restart()
+		w.Sleep(3 * time.Minute)
 		w.wantErased(delivered...)
 	})
 }
