@@ -45,7 +45,8 @@ var messageActions = map[string]messageAction{
 		Customer: "Quarantined mail returns to the quarantine, stored mail to its folder, and held mail stays on hold. Other mail is delivered now.",
 		Sender:   "Not notified, even if they received a bounce earlier.", Undo: "You can remove the messages again while they are still queued."},
 	"purge": {Verb: "Purge", Done: "purged", Danger: true, Removed: true, Customer: "These messages will never be delivered.",
-		Sender: "Not notified.", Undo: "Purged messages cannot be restored. Removed messages are purged automatically after {time}."},
+		Sender: "Not notified.", Undo: "Purged messages cannot be restored. Their text leaves the nodes within two days, and the object store and backups later. " +
+			"Removed messages are purged automatically after {time}."},
 }
 
 // undoHint returns the advice on undoing the action, given how long removed mail is retained.

@@ -29,8 +29,7 @@ var (
 		"it is on hold, unless it is held for a virus. For unwanted mail, use \"bsmtpd queue remove\".", false, ""}
 	RemoveAction = Action{"remove", "removed", "Remove messages from the queue without notifying their senders", "\"bsmtpd queue requeue\" restores removed messages within spool.trash_retention (72 hours by\n" +
 		"default). They use disk space for that long, unless you run \"bsmtpd queue purge\".", false, ""}
-	PurgeAction = Action{"purge", "purged", "Permanently delete messages from the trash to free disk space", "Removed messages are purged automatically after spool.trash_retention (72 hours by default). To\n" +
-		"list them, use \"bsmtpd queue list --state trash\". A purge cannot be undone.\n\nThis command also purges mail that customers have deleted by POP3, IMAP or webmail.\nIt never affects mail that is still in a queue, a mailbox or the quarantine, even with\nALL.", false, ""}
+	PurgeAction = Action{"purge", "purged", "Permanently delete messages from the trash to free disk space", purgeHelp, false, ""}
 
 	rescanAction = Action{"rescan", "rescanned", "Check waiting messages for spam and viruses again", rescanHelp, false, ""}
 
@@ -42,6 +41,20 @@ var (
 			"scanner's rule needs confirmation on a terminal, and never trains the classifier. For other mail,\n"}
 	QuarantineRemoveAction = Action{"remove", "removed", "Remove messages from quarantine without notification", "\"bsmtpd queue requeue\" restores removed messages to the quarantine within spool.trash_retention\n(72 hours by default).", true, ""}
 )
+
+const purgeHelp = `Removed messages are purged automatically after spool.trash_retention (72 hours by default). To
+list them, use "bsmtpd queue list --state trash". A purge cannot be undone.
+
+This command also purges mail that customers have deleted by POP3, IMAP or webmail.
+It never affects mail that is still in a queue, a mailbox or the quarantine, even with
+ALL.
+
+` + erasureNote + "\nSee doc/howto/personal-data.md."
+
+// erasureNote states when purged mail is really gone.
+const erasureNote = `Within two days after a message's last copy is purged, its text is gone from the disk of every
+running node. The object store keeps the text for objects.purge_within (30 days by default).
+Backups and versioned buckets keep it until they are pruned.`
 
 const releaseHelp = `Only messages that are on hold individually are released and counted. A hold on their whole
 queue stays, even with --account or --queue. If no message is released, the exit code is 3.

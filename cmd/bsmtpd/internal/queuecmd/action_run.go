@@ -339,6 +339,9 @@ func PrintActionResult(a *cli.App, c *cobra.Command, action Action, total *wire.
 	if action == HoldAction && total.Done > 0 && !dryRun {
 		defer notePauseTable(a)
 	}
+	if action == PurgeAction && total.Done > 0 && !dryRun {
+		defer a.Note("%s", erasureNote)
+	}
 	defer a.Warn(total.Warnings...)
 	defer warnSkippedMailboxes(a, action, total.SkippedMailboxes)
 	if total.Unchanged > 0 {
