@@ -239,8 +239,8 @@ type Raft struct {
 	ApplyTimeout  time.Duration `key:"apply_timeout" default:"10s" range:"1s..5m" doc:"How long a write waits for a quorum. After this timeout, the client gets the temporary error 451 4.3.0."`
 	Heartbeat     time.Duration `key:"heartbeat" default:"50ms" range:"10ms..1h" doc:"Election timeout of a standalone node, which becomes leader within one to two times this period after it starts."`
 	SnapshotBytes mail.Size     `key:"snapshot_bytes" default:"256MiB" range:"1MiB..1TiB" doc:"Amount of Raft log after which the state is flushed to the state store, so that earlier entries can be truncated. About this much is replayed after a restart."`
-	RetainBytes   mail.Size     `key:"retention_bytes" default:"1GiB" range:"256KiB..64GiB" doc:"Amount of Raft log to retain, capped at one eighth of the file system. Messages are stored in the log, and are copied to the state store only if they are still queued when their segment is deleted. When disk space is low, only the log needed for a restart is retained."`
-	Retention     time.Duration `key:"retention_time" default:"4h" range:"1m..30d" doc:"Maximum Raft log retention while any domain has a mirror, because the log contains delivered mail in plaintext. A node that is offline for more than half this time then fetches the mail that it lacks, and a snapshot of the other data."`
+	RetainBytes   mail.Size     `key:"retention_bytes" default:"1GiB" range:"256KiB..64GiB" doc:"Amount of Raft log to retain, capped at one eighth of the file system. Messages are stored in the log, and are copied to the state store only if they are still stored when their segment is deleted or expires. When disk space is low, only the log needed for a restart is retained."`
+	Retention     time.Duration `key:"retention_time" default:"4h" range:"1m..30d" doc:"Maximum Raft log retention while any domain has a mirror, because the log contains delivered mail in plaintext. Without a mirror, or if this is longer, the limit is 48 hours. A node that is offline for more than half the limit fetches the mail that it lacks, and a snapshot of the other data."`
 }
 
 // Store holds the settings of the state store.
