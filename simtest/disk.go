@@ -30,6 +30,7 @@ type disk struct {
 	linksLog  bool      // Raft log segments can be hard-linked, so that nodes retain them instead of copying mail out
 	linkTimes *sync.Map // modification times of the linked segments, by path, because the links are copies
 
+	written  atomic.Int64 // bytes
 	ops      atomic.Int64
 	failAtOp atomic.Int64 // value of ops at which onFail is called; 0 for never
 	onFail   func()       // called by the writing goroutine, before the write
@@ -274,6 +275,7 @@ func (f diskFile) Write(p []byte) (int, error) {
 	if err := f.disk.beginWrite(f.name); err != nil {
 		return 0, err
 	}
+	f.disk.written.Add(int64(len(p)))
 	return f.File.Write(p)
 }
 
@@ -281,6 +283,7 @@ func (f diskFile) WriteAt(p []byte, off int64) (int, error) {
 	if err := f.disk.beginWrite(f.name); err != nil {
 		return 0, err
 	}
+	f.disk.written.Add(int64(len(p)))
 	return f.File.WriteAt(p, off)
 }
 

@@ -2,6 +2,7 @@ package simtest
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -20,6 +21,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
 
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster/consensus/raftlog"
 	"bsmtpd/cluster/disk/atrest"
@@ -255,5 +257,38 @@ func TestOverdueErasureIsReported(t *testing.T) {
 		w.cluster.nodes[1].Restart()
 		w.Sleep(3 * time.Minute)
 		w.wantErased(delivered...)
+	})
+}
+
+// doc/reference/benchmarks.md quotes the figures that this test logs.
+func TestAnIdleServerWritesLittle(t *testing.T) {
+	tier.Long(t)
+	tier.NoRace(t)
+	t.Parallel()
+	RunWith(t, 1, func(c *config.Config) {
+		c.Node.Raft.SnapshotBytes, c.Node.Raft.RetainBytes = 16<<20, 128<<20
+		c.Node.Store = config.Default().Node.Store
+	}, func(w *World) {
+		const accounts, days, day = 10_000, 6, 24 * time.Hour
+		file := []byte("login,route\n")
+		for i := range accounts {
+			file = fmt.Appendf(file, "c%d,mail.c%[1]d.example\n", i)
+		}
+		w.mustCallAPI("import", func(ctx context.Context, c *client.Client) error {
+			_, err := c.ImportAccounts(ctx, bytes.NewReader(file), "csv", "accounts.csv", false, nil)
+			return err
+		})
+		w.Sleep(2 * day)
+		n := w.cluster.nodes[0]
+		n.disk.written.Store(0)
+		w.Sleep(days * day)
+		perDay, stateBytes := n.disk.written.Load()/days, int64(0)
+		for _, data := range n.readAllFiles(path.Join(dataDir, "state")) {
+			stateBytes += int64(len(data))
+		}
+		t.Logf("%d accounts, a state store of %d kB: %d kB written per day", accounts, stateBytes/1000, perDay/1000)
+		if perDay > stateBytes {
+			t.Errorf("the state store is rewritten more than once a day")
+		}
 	})
 }
