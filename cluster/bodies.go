@@ -51,6 +51,7 @@ type bodies struct {
 	deletions       reclaim.Tracker     // decides when an idle node reclaims space
 	trimRequests    chan trimRequest    // see reclaimIdle
 	rekeyRequests   chan chan error     // see rekeyLog
+	unusedThrough   uint64              // see checkLogUnused; used only by snapshotLoop or offline
 	logDue          dueTimer            // runs while a segment is expired
 	eraseDue        dueTimer            // runs while erasing the state store is due
 

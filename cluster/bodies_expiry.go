@@ -170,15 +170,16 @@ func (n *Node) appendNoop() {
 
 // eraseExpired erases the deleted records from the state store if that is due, and reports whether it has tried. It
 // runs in reclaimLoop. A large store takes hours, so a mirror's shorter limit applies only if isRested is set.
-func (n *bodies) eraseExpired(isRested bool) (tried bool) {
+func (n *bodies) eraseExpired(now mail.Time, isRested bool) (tried bool) {
 	var erased mail.Time // zero after a snapshot installation, which deletes mail without log entries
 	if v, _ := n.db.Get([]byte(erasedKey)); v != nil {
 		_ = kv.Decode(v, &erased) // without a readable record, erasing is due
 	}
-	isDue := age(erased.Std()) >= maxLogAge/4*3
+	elapsed := now.Sub(erased)
+	isDue := elapsed >= maxLogAge/4*3
 	n.eraseDue.set(isDue)
 	if !isDue && isRested {
-		isDue = n.isExpired(erased.Std())
+		isDue = elapsed >= n.ageLimit()/4*3
 	}
 	if !isDue || n.mustStopCompacting() {
 		return false
@@ -199,6 +200,6 @@ func (n *bodies) ageLimitWarning() string {
 	if !n.logDue.exceeds(limit/4) && !n.eraseDue.exceeds(maxLogAge/4) {
 		return ""
 	}
-	return fmt.Sprintf("deleted mail is still on this node's disk after %s; erasing it requires a leader, free disk space and a pause between backups; "+
-		"if this persists, check the node's log output", mail.FormatDuration(limit))
+	return fmt.Sprintf("deleted mail is still on this node's disk after %s; erasing it requires a leader, free disk space, "+
+		"undamaged files and a pause between backups; if this persists, check the node's log output", mail.FormatDuration(limit))
 }

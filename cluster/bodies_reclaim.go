@@ -85,7 +85,7 @@ func (n *bodies) ReclaimSpace() {
 	}
 }
 
-func (n *bodies) reclaimLoop() {
+func (n *Node) reclaimLoop() {
 	ticker := time.NewTicker(reclaim.Interval)
 	defer ticker.Stop()
 	if n.opts.manualCleanup {
@@ -111,7 +111,7 @@ func (n *bodies) reclaimLoop() {
 				n.deletions.Done(time.Now(), work, complete)
 			}
 			start, pause := time.Now(), time.Since(graceStart)
-			if pause >= n.ageLimit()/gracePeriods && n.eraseExpired(pause >= eraseRestFactor*eraseTook) {
+			if pause >= n.ageLimit()/gracePeriods && n.eraseExpired(n.Now(), pause >= eraseRestFactor*eraseTook) {
 				graceStart, eraseTook = time.Now(), time.Since(start)
 			}
 		case <-offloadWake:

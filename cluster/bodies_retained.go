@@ -20,9 +20,10 @@ import (
 // This file retains and releases log segments.
 
 const (
-	pruneInterval     = time.Minute // between checks of a batch of retained segments
-	pruneBatchDivisor = 16          // a batch is the number of retained segments divided by this
-	minPruneBatch     = 8           // segments added to every batch
+	pruneInterval     = time.Minute      // between checks of a batch of retained segments
+	pruneBatchDivisor = 16               // a batch is the number of retained segments divided by this
+	minPruneBatch     = 8                // segments added to every batch
+	maxPruneTime      = 20 * time.Second // after which a batch ends, so that snapshots and backups do not wait
 )
 
 // openBodies opens the retained segments and the reader of log-resident chunks. A node with peers starts even if
@@ -125,7 +126,11 @@ func (n *bodies) pruneRetained(lowSpace bool) {
 		count = files
 	}
 	var deferred []bodystore.Segment // released last: copying out needs the space that empty segments free
+	start := time.Now()
 	for _, f := range n.retained.NextBatch(count) {
+		if !lowSpace && time.Since(start) > maxPruneTime {
+			return
+		}
 		liveBytes, err := n.Spool().Bodies().BytesInLog(f.MinIndex-1, f.MaxIndex)
 		isExpired := n.isRetainedExpired(f) && n.canCopyOut(f.MinIndex, f.MaxIndex)
 		switch {

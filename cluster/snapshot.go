@@ -23,6 +23,9 @@ func (n *Node) snapshotLoop() {
 		case <-n.stop:
 			return
 		case <-ticker.C:
+			if n.checkLogUnused(n.progress().applied) == nil { // it has nothing to erase, and needs its whole log to join a cluster
+				continue
+			}
 			n.truncateExpired()
 			n.pruneRetained(false)
 			n.logDue.set(n.hasExpiredSegment())

@@ -128,14 +128,25 @@ func (n *Node) checkUnused() error {
 			return mail.Fail(mail.Denied, "its subdirectory "+dirs[0]+" may hold mail")
 		}
 	}
-	ends, err := n.logs.Bounds()
+	last, err := n.logs.LastIndex()
 	if err != nil {
 		return err
 	}
-	if ends.First != 1 && n.fsm.machine.Applied() > 0 {
+	return n.checkLogUnused(last)
+}
+
+// checkLogUnused is the part of checkUnused that reads the log, up to entry last. It continues where the previous
+// call stopped.
+func (n *Node) checkLogUnused(last uint64) error {
+	first, err := n.logs.FirstIndex()
+	if err != nil {
+		return err
+	}
+	if first != 1 && n.progress().applied > 0 {
 		return mail.Fail(mail.Denied, "it was restored or has been in use, so it may hold accounts or mail")
 	}
-	for i := uint64(1); i <= ends.Last; i++ {
+	for ; n.unusedThrough < last; n.unusedThrough++ {
+		i := n.unusedThrough + 1
 		var l raft.Log
 		if err := n.logs.WAL.GetLog(i, &l); err != nil {
 			return fmt.Errorf("read Raft log entry %d: %w", i, err)

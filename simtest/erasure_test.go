@@ -292,3 +292,22 @@ func TestAnIdleServerWritesLittle(t *testing.T) {
 		}
 	})
 }
+
+// The Debian package starts a server long before an operator may join it to a cluster.
+func TestAnUnusedServerKeepsItsLog(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.Stop()
+		w.Sleep(48 * time.Hour)
+		w.Start()
+		w.Sleep(time.Hour)
+		w.Stop()
+		n := w.cluster.nodes[0]
+		log, err := raftlog.NewSalvager(n.disk, atrest.New(n.rng("reading")), logDirName, path.Join(dataDir, "shelf"))
+		if err != nil || log.First != 1 {
+			w.Errorf("the log no longer shows that the server is unused: %+v, %v", log, err)
+		}
+		w.Start()
+	})
+}

@@ -3,6 +3,7 @@ package kv
 import (
 	"bytes"
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -31,18 +32,21 @@ func (s *Store) Erase(ctx context.Context, freeBytes int64, stop func() bool) (c
 		return false, err
 	}
 	from := firstKey
+	var damage error // a damaged table does not keep the others from being erased
 	for _, to := range slices.CompactFunc(append(ends, endKey), bytes.Equal) {
 		if stop() {
 			return false, nil
 		}
-		if err := s.Compact(ctx, from, to); err != nil {
-			return false, wrapDamage(err)
+		if err := wrapDamage(s.Compact(ctx, from, to)); IsDamage(err) {
+			damage = err
+		} else if err != nil {
+			return false, err
 		}
 		from = to
 	}
 	plan := s.planBlobRewrite(func(dead, _ uint64) bool { return dead > 0 })
 	_, err = s.rewriteBlobs(ctx, plan, freeBytes, stop)
-	return !s.hasBlobFile(plan.files), err
+	return damage == nil && !s.hasBlobFile(plan.files), errors.Join(damage, err)
 }
 
 // markTables makes the next compaction of a range rewrite each of its tables that may hold obsolete records. Pebble
