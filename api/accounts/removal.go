@@ -22,7 +22,7 @@ import (
 // maxRemovalNames is the number of domains or mailboxes that one command of a wire.RemovalObstacle names.
 const maxRemovalNames = 500
 
-const exportAdvice = "To keep a copy, use mailbox export before any of these steps."
+const exportAdvice = "To keep a copy, use mailbox export, and queue export for held mail, before any of these steps."
 
 func (h *Handler) removeAccount(ctx context.Context, in *endpoint.LoginPath) (*struct{}, error) {
 	if err := h.removeLastNotices(ctx, in.Login); err != nil {

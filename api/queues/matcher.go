@@ -178,7 +178,7 @@ func (m *Matcher) checkConditions(f *wire.Filter) error {
 }
 
 func (m *Matcher) matches(msg *spool.Message) bool {
-	if !m.matchesSummary(msg.From, msg.Arrived, msg.Size) {
+	if !m.matchesSummary(m.senderOf(msg), msg.Arrived, msg.Size) {
 		return false
 	}
 	if m.sender.needsEmptyAddress() && msg.IsSenderUnknown() != (m.sender.text == wire.UnknownSender) {
@@ -197,6 +197,17 @@ func (m *Matcher) matches(msg *spool.Message) bool {
 		return true
 	}
 	return slices.ContainsFunc(msg.To, func(r spool.Recipient) bool { return m.matchesRecipient(r.Address) })
+}
+
+// senderOf returns the sender of a message. A forwarded message has two, and gets the original one if that matches.
+func (m *Matcher) senderOf(msg *spool.Message) mail.Address {
+	for _, r := range msg.To {
+		hasOriginal := r.Forwarding != nil && r.Forwarding.From != ""
+		if hasOriginal && m.sender.text != "" && m.sender.match(r.Forwarding.From) {
+			return r.Forwarding.From
+		}
+	}
+	return msg.From
 }
 
 func (m *Matcher) matchesRecipient(to mail.Address) bool {

@@ -214,7 +214,8 @@ func (s *Search) findInAllQueues(m *Matcher, after Cursor, suspensions Suspensio
 			return rd.AllMessages(from, err)
 		}
 		return rd.MessagesWhere(from, func(s spool.MessageSummary) bool { // a quarantined message ends the search
-			return s.Queue > FirstQuarantine || m.matchesSummary(mail.Address(s.From), s.Arrived, s.Size)
+			mayBeForwarded := m.sender.text != "" && s.Queue > firstOutbound // the summary lacks the original sender
+			return s.Queue > FirstQuarantine || mayBeForwarded || m.matchesSummary(mail.Address(s.From), s.Arrived, s.Size)
 		}, err)
 	}, errp)
 	return func(yield func(Hit) bool) {

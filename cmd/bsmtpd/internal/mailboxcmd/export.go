@@ -63,10 +63,10 @@ func (ex *Exporter) exportMailbox(ctx context.Context, account string) error {
 	r := &ex.result
 	r.Account, r.Queued, r.Held = string(login), index.Queued, index.Held
 	if r.Queued > 0 {
-		ex.warnf("not exported: %s in the account's queue; use: bsmtpd queue export --queue account/%s", output.Plural(r.Queued, "message"), login)
+		ex.warnf("not exported: %s in the account's queue; use: bsmtpd queue export --queue account/%s --maildir DIR", output.Plural(r.Queued, "message"), login)
 	}
 	if r.Held > 0 {
-		ex.warnf("not exported: %s on hold; to export the mailbox with them, use: bsmtpd queue export --queue mailbox/%s",
+		ex.warnf("not exported: %s on hold; to export the mailbox with them, use: bsmtpd queue export --queue mailbox/%s --maildir DIR",
 			output.Plural(r.Held, "message"), login)
 	}
 	w, err := mailfile.Create(r.Path, ex.mbox != "")
