@@ -68,7 +68,7 @@ func (n *bodies) isRetainedExpired(f bodystore.Segment) bool {
 	return err == nil && n.isExpired(info.ModTime().Add(-n.ageLimit()/4))
 }
 
-// canCopyOut reports whether the state store has room for the mail that is still queued in the given entries.
+// canCopyOut reports whether the state store has enough space for the mail that is still queued in the given entries.
 func (n *bodies) canCopyOut(first, last uint64) bool {
 	live, err := n.Spool().Bodies().BytesInLog(first-1, last)
 	return err != nil || live == 0 || n.checkFreeSpace("a Raft log segment", live) == nil // the copy reports a read error
