@@ -48,7 +48,7 @@ func (fx *fixture) wantReadable(ids []mail.ID, from int) {
 	}
 }
 
-// Mail that outlasts the log, as for a customer who is offline for weeks, stays in retained segments and is not
+// Mail that outlasts the log, as for a customer who is offline for hours, stays in retained segments and is not
 // copied.
 func TestMailThatWaitsForLongIsWrittenOnce(t *testing.T) {
 	t.Parallel()
